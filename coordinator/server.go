@@ -234,6 +234,15 @@ func (s *operatorServer) GetCheckpoint(ctx context.Context, req *api.GetCheckpoi
 	return shown, err
 }
 
+// GetImage implements api.OperatorServer.
+func (s *operatorServer) GetImage(ctx context.Context, req *api.GetImageRequest) (*api.GetImageReply, error) {
+	img, err := s.c.archive.Image(ctx, req.GetName())
+	if err != nil {
+		return nil, err
+	}
+	return &api.GetImageReply{Content: img.Ref.String()}, nil
+}
+
 func (s *operatorServer) VerifyCheckpoint(req *api.VerifyCheckpointRequest, stream grpc.ServerStreamingServer[api.Event]) error {
 	cluster, epoch, err := record.ParseID(req.GetId())
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -14,6 +15,7 @@ import (
 	"fermata/protocol/fault"
 	"fermata/protocol/injection"
 	"fermata/vmm"
+	"fermata/vmm/qmp"
 )
 
 // The tests of package injector show what faults do to real guests. These are about the calls.
@@ -21,6 +23,8 @@ import (
 func (m *fakeMachine) Command(context.Context, string, any) error { return nil }
 func (m *fakeMachine) Reset(context.Context) error                { return nil }
 func (m *fakeMachine) RAM(context.Context) ([]vmm.Span, error)    { return nil, vmm.ErrUnsupported }
+
+func (m *fakeMachine) RealTime(context.Context) (time.Time, error) { return time.Time{}, &qmp.Error{} }
 
 func pauseOf(guests ...string) *api.Fault {
 	return &api.Fault{Kind: injection.Pause, Guests: guests, ForMs: 3_600_000, Seed: 1}

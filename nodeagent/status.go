@@ -59,7 +59,7 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 				s.Reason = strings.TrimPrefix(s.Reason+"; "+text.OneLine(err), "; ")
 			}
 			if marks := g.Marks(); marks.Reason != "" {
-				s.Reason, s.Held = strings.TrimPrefix(s.Reason+"; "+marks.Reason, "; "), marks.Holds
+				s.Reason, s.Held = strings.TrimPrefix(s.Reason+"; "+marks.Reason, "; "), marks.Holds || marks.Frozen
 			}
 			addEnding(s, c.Ending(g))
 			info.Guests = append(info.Guests, s)
@@ -131,6 +131,8 @@ func (a *Agent) askMachine(ctx context.Context, c *guest.Cluster, g *guest.Guest
 		if s.State = api.GuestState_GUEST_STATE_PAUSED; s.Memory.Damaged {
 			s.Ending = api.GuestEnding_GUEST_ENDING_HUNG
 		}
+	} else if g.Marks().Frozen && s.State != api.GuestState_GUEST_STATE_DEAD {
+		s.State = api.GuestState_GUEST_STATE_PAUSED
 	} else if status, explanation, err := a.host.Status(ctx, c, g); err == nil {
 		switch status {
 		case vmm.StatusRunning:

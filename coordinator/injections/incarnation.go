@@ -106,6 +106,17 @@ func (l layout) merge(whole *api.Injection, parts []*api.FaultState) *api.Inject
 	for _, p := range parts {
 		sum.Active, sum.Hits = sum.Active || p.GetActive(), sum.Hits+p.GetHits()
 		sum.Details = append(sum.Details, p.GetDetails()...)
+		sum.Failures = append(sum.Failures, p.GetFailures()...)
+		sum.LostWrites, sum.Unflushed = sum.LostWrites+p.GetLostWrites(), append(sum.Unflushed, p.GetUnflushed()...)
+		for guest, hits := range p.GetGuestHits() {
+			if sum.GuestHits == nil {
+				sum.GuestHits = map[string]uint64{}
+			}
+			sum.GuestHits[guest] += hits
+		}
+	}
+	if slices.ContainsFunc(parts, func(p *api.FaultState) bool { return p.GetHits() > 0 && len(p.GetGuestHits()) == 0 }) {
+		sum.GuestHits = nil // an older agent does not say
 	}
 	return sum
 }

@@ -79,6 +79,9 @@ func (in *Injector) recordEnd(i *api.Injection, how string) {
 	if len(i.GetUnknown()) > 0 {
 		text += " or more"
 	}
+	if len(i.GetFailures()) > 0 {
+		text += "; failed: " + i.GetFailures()[0]
+	}
 	in.cfg.History.Record(&api.HistoryEntry{
 		Kind: history.FaultEnded, Cluster: i.GetCluster(), Text: text + "; " + injection.Text(i.GetFault()),
 	})

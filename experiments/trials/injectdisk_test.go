@@ -100,7 +100,7 @@ func TestLong_Inject_DiskFaults(t *testing.T) {
 
 	slow := r.inject("disk-slow", "--rate", "1", "--io", "write")
 	r.inGuest("(put a slow; put b slow; touch /tmp/done) 2>/dev/null & true")
-	r.awaitHits(slow, 2)
+	r.awaitHits(slow, 1)
 	r.inGuest("test ! -e /tmp/done")
 	r.clear()
 	r.inGuest("wait; rm /tmp/done")

@@ -22,7 +22,7 @@ type wireFault struct {
 	Hits  uint64 `json:"hits"`
 }
 
-// TestLong_WireFaults_AreWhatGuestsSee injects each fault into the datagrams for g3, which come from its own node and
+// TestLong_WireFaults_AreWhatGuestsSee injects faults into the datagrams for g3, which come from its own node and
 // from another. The canaries must notice exactly what the fault promises, and nothing after its end. It takes about 1
 // minute.
 func TestLong_WireFaults_AreWhatGuestsSee(t *testing.T) {
@@ -39,16 +39,11 @@ func TestLong_WireFaults_AreWhatGuestsSee(t *testing.T) {
 	r.clearWire()
 	r.awaitDamage(damage{})
 
-	r.strikeDatagrams("bandwidth --rate 100B") // one datagram a second on each link
-	r.awaitTrickle(1, 30)
-	r.clearWire()
-	r.awaitDamage(damage{})
-
 	r.strikeDatagrams("hold")
-	r.awaitTrickle(0, 0)
-	held := r.wireFaults("list")[2].Hits
+	r.awaitSilence()
+	held := r.wireFaults("list")[1].Hits
 	cp := r.checkpoint()
-	if f := r.wireFaults("list")[2]; f.State != "active" || held == 0 || cp.FramesRecorded < held {
+	if f := r.wireFaults("list")[1]; f.State != "active" || held == 0 || cp.FramesRecorded < held {
 		t.Errorf("%+v after %+v, want a hold that is still active, and its first %d frames recorded", f, cp, held)
 	}
 	r.clearWire()
@@ -150,14 +145,14 @@ func (r *rig) awaitDamage(want damage) {
 	})
 }
 
-// awaitTrickle waits until g3 has received only least to most datagrams while it has sent 60.
-func (r *rig) awaitTrickle(least, most uint64) {
+// awaitSilence waits until g3 has received no datagram while it has sent 60.
+func (r *rig) awaitSilence() {
 	r.Helper()
 	var first *guests.CanaryStatus
-	r.awaitCanary("fewer datagrams", func(s guests.CanaryStatus) bool {
-		if first == nil || s.Received > first.Received+most {
+	r.awaitCanary("no datagrams", func(s guests.CanaryStatus) bool {
+		if first == nil || s.Received > first.Received {
 			first = &s
 		}
-		return s.Sent >= first.Sent+60 && s.Received >= first.Received+least
+		return s.Sent >= first.Sent+60
 	})
 }

@@ -48,7 +48,7 @@ func (s *Server) call(ctx context.Context, f *fabric.Fabric, in incoming) (out r
 	case opBeginFault:
 		err = f.BeginFault(r.Cluster, r.Since, r.Rule, r.CheckOnly)
 	case opReadFault:
-		out.Fault, err = f.ReadFault(r.Cluster, r.ID, r.End)
+		out.Fault, err = f.ReportFault(r.Cluster, r.ID, r.End)
 	case opFence:
 		err = s.fencer.Set(r.Orders)
 	case opOrders:

@@ -37,6 +37,7 @@ type Plane interface {
 
 	BeginFault(cluster string, since uint64, rule impair.Rule, checkOnly bool) error
 	ReadFault(cluster, id string, end bool) (*impair.Status, error)
+	ReportFault(cluster, id string, end bool) (*impair.Report, error)
 
 	// Fence replaces the orders of the data plane's fencer, and Orders returns them.
 	Fence(orders []fencer.Order) error

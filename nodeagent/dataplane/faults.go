@@ -24,6 +24,12 @@ func (c *Client) BeginFault(cluster string, since uint64, rule impair.Rule, chec
 
 // ReadFault implements Plane.
 func (c *Client) ReadFault(cluster, id string, end bool) (*impair.Status, error) {
+	r, err := c.ReportFault(cluster, id, end)
+	return r.Summary(), err
+}
+
+// ReportFault implements Plane.
+func (c *Client) ReportFault(cluster, id string, end bool) (*impair.Report, error) {
 	answer, _, err := c.call(context.Background(), request{Op: opReadFault, Cluster: cluster, ID: id, End: end}, nil)
 	if isUnknownRequest(err) {
 		return nil, nil

@@ -144,7 +144,7 @@ type reply struct {
 	Events   []event              `json:"events,omitempty"`
 	Lost     uint64               `json:"lost,omitempty"`
 	Orders   []fencer.Order       `json:"orders,omitempty"`
-	Fault    *impair.Status       `json:"fault,omitempty"`
+	Fault    *impair.Report       `json:"fault,omitempty"`
 }
 
 // recordedCard names the NIC to which the next Bytes of the reply's frames belong.

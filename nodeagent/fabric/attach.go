@@ -82,6 +82,7 @@ func (f *Fabric) attach(cfg PortConfig) (*Port, error) {
 		Borrow:    n.switchFromPort,
 		Detached:  func(p *Port) { c.dropPort(n, p) },
 		Relax:     c.relax,
+		Struck:    n.publishHit,
 		Cut:       &c.openCut,
 		Faults:    &c.faults,
 		Limits:    &f.limits,

@@ -23,7 +23,9 @@ func (f *Fabric) BeginFault(cluster string, since uint64, rule impair.Rule, chec
 	case checkOnly:
 		err = c.faults.Check(rule)
 	default:
-		err = c.faults.Begin(port.Now(), rule)
+		if err = c.faults.Begin(port.Now(), rule); rule.Cushion != "" {
+			c.applyFaults()
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("begin a fault in cluster %s: %w", cluster, err)
@@ -34,15 +36,20 @@ func (f *Fabric) BeginFault(cluster string, since uint64, rule impair.Rule, chec
 // ReadFault returns what a rule has done, also after its time. With end, it first ends the rule, which releases the
 // frames that it keeps, and then forgets it. It returns nil for an unknown rule or cluster.
 func (f *Fabric) ReadFault(cluster, id string, end bool) (*impair.Status, error) {
+	r, err := f.ReportFault(cluster, id, end)
+	return r.Summary(), err
+}
+
+// ReportFault is ReadFault with the hits of each guest.
+func (f *Fabric) ReportFault(cluster, id string, end bool) (*impair.Report, error) {
 	c, err := f.clusterNamed(cluster)
 	if err != nil {
 		return nil, ignoreUnknown(err)
 	}
-	if !end {
-		return c.faults.Read(port.Now(), id), nil
+	if end {
+		defer c.applyFaults()
 	}
-	defer c.applyFaults()
-	return c.faults.End(port.Now(), id), nil
+	return c.faults.Report(port.Now(), id, end), nil
 }
 
 // ExpireFaults ends the rules of all clusters as if their time were up.

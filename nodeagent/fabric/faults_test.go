@@ -256,3 +256,43 @@ func TestFault_EndsWithItsIncarnation(t *testing.T) {
 	w.sendToEach(3, 0)
 	w.awaitAll()
 }
+
+func TestFault_KnowsASenderByItsCard(t *testing.T) {
+	w := newFaultRig(t, nil)
+	all := w.guests()
+	sender, spared := all[0], all[1]
+	w.beginFault(impair.Rule{Action: impair.Drop, From: []string{fmt.Sprint("g", sender.id)}, OneWay: true})
+	const stranger = 77
+	for i, to := range all[1:] { // on the sender's node, and on the other
+		sender.claim(stranger, to.id, 1)
+		sender.claim(spared.id, to.id, 1)
+		w.awaitHits(2 * uint64(i+1))
+	}
+	spared.claim(sender.id, all[3].id, 1)
+	all[3].await("a frame that only claims to be the sender's", func(got []stamp) bool { return len(got) == 1 })
+}
+
+func TestFault_CushionLetsNoSenderWait(t *testing.T) {
+	const size, queue = 32 << 10, 256 << 10
+	for _, victim := range []int{1, 2} { // on the sender's node, and on the other
+		w := newFaultRig(t, func(c *fabric.Config) { c.QueueBytes, c.StallTime = queue, time.Hour })
+		sender, slow, bystander := w.guests()[0], w.guests()[victim], w.guests()[3]
+		slow.setDeaf(true)
+		w.beginFault(impair.Rule{Action: impair.Hold, From: []string{"nobody"}, Cushion: fmt.Sprint("g", slow.id)})
+		const frames = 2 * impair.MaxWaiting / size
+		var sending sync.WaitGroup
+		sending.Go(func() {
+			for range frames {
+				sender.send(slow.id, size)
+			}
+			sender.send(bystander.id, 100)
+		})
+		t.Cleanup(func() { sender.kill(); sending.Wait() })
+		bystander.await("the frame behind those for the slow guest", func(got []stamp) bool { return len(got) == 1 })
+		dropped := int(w.readFault(true).Overflow)
+		if slow.setDeaf(false); dropped == 0 || dropped > frames/2+1 {
+			t.Errorf("%d of %d frames were dropped, want about half", dropped, frames)
+		}
+		slow.await("all other frames", func(got []stamp) bool { return len(got) == frames-dropped })
+	}
+}

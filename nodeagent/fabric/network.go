@@ -128,7 +128,7 @@ func (n *network) switchFromLink(in *link.Receiver, frames []frame.Frame, stop <
 	for i := range frames {
 		fr := &frames[i]
 		st, known, all := n.route(station{node: in.Node}, fr.Data)
-		fr.Sender, fr.Flooded = frame.Source(fr.Data), !known
+		fr.Flooded = !known
 		if !known {
 			st = station{outside: true}
 		}

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"fermata/nodeagent/fabric/impair"
 )
 
 // Traced is one event of a trace: a frame that a guest of this node has sent, or a guest's
@@ -19,6 +21,8 @@ type Traced struct {
 	Epoch uint64 // colour of the frame, or the epoch that begins at the point
 	Point bool   // the event is a point on a cut
 	Data  []byte // the frame, which is shared with other traces and must not be modified; nil for a point
+	// Struck says what an injected fault does to a frame on its way to NIC. Its sender's node reports it, too.
+	Struck string
 }
 
 // traceRoom bounds the events queued for one trace. When the queue is full, further events
@@ -110,12 +114,23 @@ func (n *network) dropTrace(t *trace) {
 
 // publish sends an event at p to all traces. data is nil for its guest's point on a cut.
 func (n *network) publish(p *Port, epoch uint64, data []byte) {
+	n.publishEvent(p, Traced{Epoch: epoch, Point: data == nil, Data: data})
+}
+
+// publishHit sends a frame for p that a fault has struck to all traces.
+func (n *network) publishHit(p *Port, hit impair.Hit) {
+	if len(*n.traces.Load()) > 0 {
+		struck := fmt.Sprintf("fault %s: %s, from %s to %s", hit.Rule, hit.Action, hit.From, p.Key().Guest)
+		n.publishEvent(p, Traced{Epoch: hit.Frame.Epoch, Data: hit.Frame.Data, Struck: struck})
+	}
+}
+
+func (n *network) publishEvent(p *Port, e Traced) {
 	all := *n.traces.Load()
 	if len(all) == 0 {
 		return
 	}
-	data = bytes.Clone(data)
-	e := Traced{At: time.Now(), NIC: p.Key(), MAC: hardware(p.MAC()), Epoch: epoch, Point: data == nil, Data: data}
+	e.At, e.NIC, e.MAC, e.Data = time.Now(), p.Key(), hardware(p.MAC()), bytes.Clone(e.Data)
 	for _, t := range all {
 		select {
 		case t.events <- e:

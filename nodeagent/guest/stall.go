@@ -67,7 +67,9 @@ func (h *Host) WatchStalls(ctx context.Context) {
 				continue
 			}
 			for _, guest := range c.Guests() {
-				g.Go(func() error { h.lookAt(ctx, c, guest); return nil })
+				if !guest.Marks().Frozen {
+					g.Go(func() error { h.lookAt(ctx, c, guest); return nil })
+				}
 			}
 		}
 		_ = g.Wait() // the functions return no errors

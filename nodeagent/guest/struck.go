@@ -1,13 +1,16 @@
 package guest
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
+	"fermata/nodeagent/internal/battery"
 	"fermata/vmm"
 )
 
@@ -17,6 +20,8 @@ type Breakable interface {
 	Command(ctx context.Context, name string, arguments any) error
 	// Reset presses the reset button. A guest that is paused stays so.
 	Reset(ctx context.Context) error
+	// RealTime reads the real-time clock.
+	RealTime(ctx context.Context) (time.Time, error)
 	// RAM returns the memory that the guest sees, in the order of its addresses.
 	RAM(ctx context.Context) ([]vmm.Span, error)
 }
@@ -25,6 +30,9 @@ type Breakable interface {
 type Mark struct {
 	Reason string // for the operator
 	Holds  bool   // the fault keeps the guest stopped
+
+	Frozen  bool          // a signal keeps its QEMU stopped, whose monitor answers only during sentry.Hurry
+	Battery battery.Clock // that has to catch up before the guest is saved
 }
 
 // struck is what others know about the faults of a guest. The zero value has none.
@@ -34,6 +42,7 @@ type struck struct {
 
 	mu    sync.Mutex
 	marks map[string]Mark // by the tag of the fault; guarded by mu
+	thaws int             // checkpoints that have let it run although it was frozen; guarded by mu
 }
 
 // TakeTurn waits until neither a cut nor an injected fault is changing the guest. Until EndTurn, only the caller stops
@@ -73,6 +82,7 @@ func (g *Guest) Marks() (sum Mark) {
 	for _, tag := range slices.Sorted(maps.Keys(g.struck.marks)) {
 		m := g.struck.marks[tag]
 		reasons, sum.Holds = append(reasons, m.Reason), sum.Holds || m.Holds
+		sum.Frozen, sum.Battery = sum.Frozen || m.Frozen, cmp.Or(sum.Battery, m.Battery)
 	}
 	sum.Reason = strings.Join(reasons, ", ")
 	return sum
@@ -80,3 +90,21 @@ func (g *Guest) Marks() (sum Mark) {
 
 // Held reports whether an injected fault keeps the guest stopped. Nobody else may resume it then.
 func (g *Guest) Held() bool { return g.Marks().Holds }
+
+// NoteThaw says that a checkpoint lets the guest run even if it is frozen.
+func (g *Guest) NoteThaw() {
+	frozen := g.Marks().Frozen
+	g.struck.mu.Lock()
+	defer g.struck.mu.Unlock()
+	if frozen {
+		g.struck.thaws++
+	}
+}
+
+// TakeThaws returns how often that has concerned the guest since the last call.
+func (g *Guest) TakeThaws() (n int) {
+	g.struck.mu.Lock()
+	defer g.struck.mu.Unlock()
+	n, g.struck.thaws = g.struck.thaws, 0
+	return n
+}

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"fermata/nodeagent/sentry"
 	"fermata/protocol/fault"
@@ -18,7 +20,10 @@ var diskKinds = map[string]guestKind{
 	injection.DiskError: {plan: planDisks, begin: beginDisks, count: countDisks, end: repairDisks},
 	injection.DiskStall: {plan: planDisks, begin: beginDisks, count: countDisks, end: repairDisks},
 	injection.DiskSlow:  {plan: planDisks, begin: beginDisks, count: countDisks, end: repairDisks},
-	injection.PowerCut:  {plan: planPowerCut, begin: beginDisks, later: cutPower, end: endDisks},
+	injection.PowerCut:  {plan: planPowerCut, begin: beginDisks, later: cutPower, end: repairDisks},
+
+	injection.DiskWatch:  {plan: planDiskFaults, begin: beginWatch, end: repairDisks},
+	injection.LoseWrites: {plan: planLoss, begin: beginLoss},
 }
 
 // diskEffects says what each of these kinds does to a disk, and which part of the disk it claims for that.
@@ -30,6 +35,7 @@ var diskEffects = map[string]struct {
 	injection.DiskStall: {disk.Stall, "speed"},
 	injection.DiskSlow:  {disk.Slow, "speed"},
 	injection.PowerCut:  {disk.Watch, "power"},
+	injection.DiskWatch: {disk.Record, "record"},
 }
 
 // diskCount is what a strike has counted at one disk. Its State maps the names of the disks to these.
@@ -46,6 +52,9 @@ func (s *strike) diskFaults() (faults []disk.Fault) {
 			faults = append(faults, disk.Fault{
 				Disk: d.Name, Effect: diskEffects[f.GetKind()].effect, IO: disk.IO(f.GetIo()),
 				BytesPerSecond: f.GetBytesPerSecond(), IOPS: f.GetIops(),
+				Sample: disk.Sample{
+					Skip: f.GetSkip(), Count: f.GetCount(), Probability: f.GetProbability(), Seed: s.rand().Uint64(),
+				},
 			})
 		}
 	}
@@ -55,7 +64,7 @@ func (s *strike) diskFaults() (faults []disk.Fault) {
 func planDisks(ctx context.Context, s *strike) error {
 	switch name := s.Fault.GetDisk(); {
 	case len(s.diskFaults()) > 0:
-		return s.planDiskFaults(ctx)
+		return planDiskFaults(ctx, s)
 	case name != "":
 		return fault.New(fault.NotFound, "it has no disk %q", name)
 	default:
@@ -63,11 +72,14 @@ func planDisks(ctx context.Context, s *strike) error {
 	}
 }
 
-func (s *strike) planDiskFaults(ctx context.Context) error {
+func planDiskFaults(ctx context.Context, s *strike) error {
+	faults := s.diskFaults()
+	if len(faults) == 0 {
+		return nil
+	}
 	if s.Guest.Machine.State().Config.Save == qemu.SaveMigrate { // a migration needs disks that can be flushed
 		return fault.New(fault.Invalid, "its QEMU lacks xen-save-devices-state, and could not save it during the fault")
 	}
-	faults := s.diskFaults()
 	for _, f := range faults {
 		s.Claims = append(s.Claims, fmt.Sprintf("%s of disk %s", diskEffects[s.Fault.GetKind()].claim, f.Disk))
 	}
@@ -126,55 +138,19 @@ func countDisks(ctx context.Context, s *strike) (err error) {
 	return err
 }
 
-func endDisks(ctx context.Context, s *strike) error {
+// repairDisks ends the strike at its disks, and takes them out of its Undo. That is coarser, and would also end a watch
+// that other faults share.
+func repairDisks(ctx context.Context, s *strike) error {
 	var errs []error
 	for _, f := range s.diskFaults() {
 		errs = append(errs, s.Guest.Machine.Disks().EndFault(ctx, f))
 	}
-	return errors.Join(errs...)
-}
-
-// repairDisks is endDisks for a strike that has nothing else to undo. Its Undo is coarser, and would also end the watch
-// that a stall shares with a power cut.
-func repairDisks(ctx context.Context, s *strike) error {
-	err := endDisks(ctx, s)
-	if err == nil {
-		s.Undo = sentry.Undo{}
-	}
-	return err
-}
-
-func planPowerCut(ctx context.Context, s *strike) error {
-	if err := s.planDown(ctx); err != nil || len(s.diskFaults()) == 0 {
+	if err := errors.Join(errs...); err != nil {
 		return err
 	}
-	return s.planDiskFaults(ctx)
-}
-
-// cutPower takes the guest down, and then takes back the writes that it has not flushed.
-func cutPower(ctx context.Context, s *strike) error {
-	disks, faults := s.Guest.Machine.Disks(), s.diskFaults()
-	marks := make([]disk.Mark, len(faults))
-	for i, f := range faults {
-		var err error
-		if marks[i], err = disks.MarkPower(ctx, f.Disk); err != nil {
-			return err
-		}
-	}
-	var survives func() bool
-	if random := s.rand(); s.Fault.GetTorn() {
-		survives = func() bool { return random.IntN(2) == 0 }
-	}
-	return s.down(ctx, func(ctx context.Context) error {
-		s.Hits = 1
-		for i, f := range faults {
-			loss, err := disks.CutPower(ctx, marks[i], survives)
-			if err != nil {
-				return err
-			}
-			s.Details = append(s.Details, fmt.Sprintf("disk %s: %d of %d unflushed writes lost (%d bytes)",
-				f.Disk, loss.Writes, loss.Unflushed, loss.Bytes))
-		}
-		return nil
+	s.Undo.Files = nil
+	s.Undo.Commands = slices.DeleteFunc(s.Undo.Commands, func(c sentry.Command) bool {
+		return strings.HasPrefix(c.Name, "block") // as do all commands of QEMU's block layer that disk.Undo has
 	})
+	return nil
 }

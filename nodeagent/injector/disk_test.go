@@ -84,3 +84,51 @@ func TestDiskFaults_AcrossAgents(t *testing.T) {
 		t.Errorf("the guest has booted %d times, want twice", r.boots())
 	}
 }
+
+func TestPowerCut_LosesWhatAWatchHasSeen(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	image := filepath.Join(r.dir, "data.raw")
+	r.must(os.WriteFile(image, make([]byte, 1<<20), 0o644))
+	r.addGuest("busy", r.program()).Disks = []*api.DiskSpec{{Name: "data", Path: image, Format: "raw", Bus: "virtio-scsi"}}
+	r.create(&api.CreateGuestsRequest{})
+	r.counts()
+	cut := func(keys string) (state *api.FaultState) {
+		r.inject("power-cut guests=busy for=1h " + keys)
+		r.await("the power to fail", func() bool {
+			all := r.faults()
+			state = all[len(all)-1]
+			return state.GetGuestHits()["busy"] == 1 || len(state.GetFailures()) > 0
+		})
+		return state
+	}
+
+	watch := r.inject("disk-watch guests=busy for=1h")
+	r.diskIO("write 0 4k")
+	first := cut("tear=prefix")
+	r.faults(first)
+	r.awaitBoots(2)
+	r.diskIO("write 0 4k")
+	r.diskIO("write 64k 8k")
+	second := cut("keep-writes=true")
+	if kept := second.GetUnflushed(); first.GetLostWrites() != 1 || second.GetLostWrites() != 2 || len(kept) != 2 ||
+		kept[1].GetOffsetBytes() != 64<<10 {
+		t.Fatalf("the power cuts say %v and %v", first, second)
+	}
+	if got := r.inject("lose-writes guests=busy writes=2"); !strings.Contains(fmt.Sprint(got.GetDetails()), "(8192 ") {
+		t.Errorf("%v, want the second write lost", got)
+	}
+	r.faults(second)
+	r.awaitBoots(3)
+
+	logs, err := filepath.Glob(filepath.Join(r.machine("busy").Config.Dir, "*-log"))
+	r.must(err)
+	r.must(os.WriteFile(logs[0], slices.Repeat([]byte("no log"), 200), 0o600))
+	failed := cut("")
+	if len(failed.GetFailures()) != 1 || !strings.Contains(failed.GetFailures()[0], "damaged") {
+		t.Errorf("%v, want a failure", failed)
+	}
+	r.faults(failed, watch)
+	r.noDiskTrace()
+	r.noTrace()
+}

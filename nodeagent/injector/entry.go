@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -298,7 +299,10 @@ func (e *entry) readWire(ctx context.Context, end bool) error {
 	case state != nil:
 		e.counted = state
 	case err == nil && e.failed.Load() == nil:
-		e.counted = &api.FaultState{Hits: e.counted.GetHits(), Details: []string{"it has ended with the data plane"}}
+		why := []string{"it has ended with the data plane"}
+		e.counted = &api.FaultState{
+			Hits: e.counted.GetHits(), GuestHits: e.counted.GetGuestHits(), Details: why, Failures: why,
+		}
 		e.close()
 	}
 	return err
@@ -341,15 +345,27 @@ func (e *entry) publish() {
 	state := &api.FaultState{
 		Id: e.id, Active: e.phase != ended, Whole: e.whole,
 		Hits: e.counted.GetHits(), Details: slices.Clone(e.counted.GetDetails()),
+		GuestHits: map[string]uint64{}, Failures: slices.Clone(e.counted.GetFailures()),
+	}
+	maps.Copy(state.GuestHits, e.counted.GetGuestHits())
+	fail := func(why string) {
+		state.Details, state.Failures = append(state.Details, "failed: "+why), append(state.Failures, why)
 	}
 	for _, s := range e.strikes {
-		state.Hits += s.Hits
+		state.Hits, state.GuestHits[s.Name], state.LostWrites = state.Hits+s.Hits, s.Hits, state.LostWrites+s.LostWrites
 		for _, d := range s.Details {
 			state.Details = append(state.Details, s.Name+": "+d)
 		}
+		for _, w := range s.Unflushed {
+			state.Unflushed = append(state.Unflushed,
+				&api.DiskWrite{Guest: s.Name, Disk: w.Disk, OffsetBytes: w.Offset, Bytes: w.Bytes})
+		}
+		if s.Failure != "" {
+			fail(s.Name + ": " + s.Failure)
+		}
 	}
 	if why := e.failed.Load(); why != nil {
-		state.Details = append(state.Details, "failed: "+*why)
+		fail(*why)
 	}
 	if e.phase == ended {
 		e.endedAt.Store(int64(fencer.Now()))

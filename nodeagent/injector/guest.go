@@ -12,33 +12,24 @@ import (
 	"fermata/nodeagent/wire"
 	"fermata/protocol/fault"
 	"fermata/protocol/injection"
-	"fermata/protocol/text"
 	"fermata/vmm"
-	"fermata/vmm/guestagent"
 	"fermata/vmm/qemu"
 )
 
 // guestKinds are the kinds of faults that need only the guest's processors and memory.
 var guestKinds = map[string]guestKind{
-	injection.Kill:  {plan: planKill, begin: beginKill},
-	injection.Pause: {plan: planPause, begin: beginPause},
-	injection.Slow:  {plan: planSlow, begin: beginSlow},
-	injection.Reset: {plan: planReset, begin: beginReset},
-	injection.Flip:  {plan: planFlip, begin: beginFlip},
-	injection.Clock: {plan: planClock, begin: beginClock},
+	injection.Kill:   {plan: planKill, begin: beginKill},
+	injection.Pause:  {plan: planPause, begin: cushioned(beginPause), end: endCushion},
+	injection.Freeze: {plan: planFreeze, begin: cushioned(beginSlow), end: endFreeze},
+	injection.Slow:   {plan: planSlow, begin: cushioned(beginSlow), end: endCushion},
+	injection.Reset:  {plan: planReset, begin: beginReset},
+	injection.Flip:   {plan: planFlip, begin: beginFlip},
+	injection.Clock:  {plan: planClock, begin: beginClock, revert: revertClock},
 }
 
-const (
-	// drainBudget bounds the wait for a guest to take the frames that are on their way. Only one without a working
-	// driver needs that long.
-	drainBudget = 500 * time.Millisecond
-	// pingBudget is how long a guest agent may take to show that it is there.
-	pingBudget = 10 * time.Second
-	// longestStep keeps the time of a guest within 63 bits of nanoseconds.
-	longestStep = 100 * 365 * 24 * time.Hour
-	// maxProblem bounds a text that comes from a guest, in bytes.
-	maxProblem = 300
-)
+// drainBudget bounds the wait for a guest to take the frames that are on their way. Only one without a working driver
+// needs that long.
+const drainBudget = 500 * time.Millisecond
 
 // claimRunState refuses a guest that does not run, or that another fault is going to stop.
 func (s *strike) claimRunState(ctx context.Context) error {
@@ -106,6 +97,9 @@ func (s *strike) down(ctx context.Context, whileDown func(context.Context) error
 	}
 	for _, call := range hear {
 		s.Undo.Commands = append(s.Undo.Commands, sentry.Do(call.Name, call.Arguments))
+	}
+	if err := s.connectBattery(ctx); err != nil {
+		return err
 	}
 	s.Undo.Resume = true
 	if err := s.save(); err != nil {
@@ -197,6 +191,21 @@ func planSlow(_ context.Context, s *strike) error {
 	return nil
 }
 
+func planFreeze(ctx context.Context, s *strike) error {
+	if sentry.Thawed(s.Guest.Dir) {
+		return fault.New(fault.Busy, "a checkpoint of it is being taken")
+	}
+	s.Claims, s.Speed = []string{"speed"}, sentry.Standstill
+	return s.claimRunState(ctx)
+}
+
+func endFreeze(ctx context.Context, s *strike) error {
+	if s.Guest.TakeThaws() > 0 {
+		s.Failure = "a checkpoint has let it run meanwhile"
+	}
+	return endCushion(ctx, s)
+}
+
 // beginSlow only waits, because the sentry does the work.
 func beginSlow(ctx context.Context, s *strike) error { return s.hit(s.sentry.Ready(ctx)) }
 
@@ -208,39 +217,3 @@ func planReset(ctx context.Context, s *strike) error {
 }
 
 func beginReset(ctx context.Context, s *strike) error { return s.hit(s.Guest.Machine.Reset(ctx)) }
-
-func planClock(ctx context.Context, s *strike) error {
-	if !s.Guest.Spec.GetGuestAgent() {
-		return fault.WithHint(fault.New(fault.Invalid, "it has no guest agent"),
-			"set guest_agent in its specification, and run qemu-guest-agent in it")
-	}
-	if step := s.Fault.GetStepMs(); step > longestStep.Milliseconds() || step < -longestStep.Milliseconds() {
-		return fault.New(fault.Invalid, "a step has at most 100 years")
-	}
-	if s.Guest.Held() {
-		return fault.New(fault.Invalid, "it is stopped: %s", s.Guest.Marks().Reason)
-	}
-	ctx, cancel := context.WithTimeout(ctx, pingBudget)
-	defer cancel()
-	return agentFault(guestagent.Agent(s.Guest.Machine.DialAgent).Ping(ctx))
-}
-
-func beginClock(ctx context.Context, s *strike) error {
-	step := time.Duration(s.Fault.GetStepMs()) * time.Millisecond
-	if err := guestagent.Agent(s.Guest.Machine.DialAgent).StepClock(ctx, step); err != nil {
-		if ctx.Err() != nil && !errors.Is(err, guestagent.ErrSilent) { // it may still do it, so nobody must ask again
-			s.Hits, s.Details = 1, []string{"its clock may have been stepped"}
-		}
-		return agentFault(err)
-	}
-	s.Hits, s.Details = 1, []string{"clock stepped by " + step.String()}
-	return nil
-}
-
-// agentFault makes the error of a guest agent safe to show.
-func agentFault(err error) error {
-	if err == nil {
-		return nil
-	}
-	return fault.New(fault.Invalid, "%s", text.Clip(text.Shown(text.OneLine(err)), maxProblem))
-}

@@ -1,12 +1,14 @@
 package injector_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"math/bits"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -77,6 +79,8 @@ func TestGuestFaults(t *testing.T) {
 		r.isSlow()
 		r.faults(slow)
 	})
+	r.step("freeze", func(r *rig) { testFreeze(r, start) })
+	r.step("battery", testBattery)
 	r.step("deadline", func(r *rig) {
 		r.inject("pause guests=busy,idle for=100ms")
 		r.inject("slow guests=busy for=100ms speed=50%")
@@ -130,6 +134,71 @@ func testKill(r *rig) {
 	r.awaitBoots(1)
 	r.send(1)
 	r.echoes(1)
+}
+
+// A frozen guest is no failure, and neither a checkpoint nor a rollback waits for it.
+func testFreeze(r *rig, start *api.NodeImage) {
+	isFrozen := func() {
+		r.await("the guest to freeze", func() bool { return r.frozen("busy") })
+		if s := r.status("busy"); s.GetState() != api.GuestState_GUEST_STATE_PAUSED || !s.GetHeld() {
+			r.t.Errorf("the agent says %v", s)
+		}
+	}
+	freeze := r.inject("freeze guests=busy for=1h")
+	isFrozen()
+	r.checkpoint()
+	isFrozen()
+	if all := r.faults(freeze); len(all[len(all)-1].GetFailures()) != 1 {
+		r.t.Errorf("%v, want that the checkpoint has spoilt the freeze", all[len(all)-1])
+	}
+	r.counts()
+	r.inject("freeze guests=busy for=1h")
+	isFrozen()
+	r.restore(start, api.WayInPlace)
+}
+
+// realTime reads the real-time clock of a guest.
+func (r *rig) realTime(guest string) time.Time {
+	var tm map[string]int
+	r.must(json.Unmarshal([]byte(r.human(guest, "qom-get /machine rtc-time")), &tm))
+	return time.Date(1900+tm["tm_year"], time.Month(tm["tm_mon"]+1), tm["tm_mday"], tm["tm_hour"], tm["tm_min"],
+		tm["tm_sec"], 0, time.UTC)
+}
+
+// isOnTime checks the clock of the guest busy against that of the other, over which it has had a lead.
+func (r *rig) isOnTime(lead time.Duration) {
+	r.t.Helper()
+	before := r.realTime("idle")
+	shown, after := r.realTime("busy").Add(-lead), r.realTime("idle")
+	if shown.Before(before.Add(-clockSlack)) || shown.After(after.Add(clockSlack)) {
+		r.t.Errorf("the guest's clock shows %s, want %s", shown, before)
+	}
+}
+
+// clockSlack covers the rounding of five readings and one setting of clocks that count seconds.
+const clockSlack = 3 * time.Second
+
+// lead returns by how much the clock of the guest busy is ahead, when that of the other has shown the same before and
+// afterwards.
+func (r *rig) lead() (lead time.Duration) {
+	r.await("a quick reading", func() bool {
+		before := r.realTime("idle")
+		lead = r.realTime("busy").Sub(before)
+		return r.realTime("idle").Equal(before)
+	})
+	return lead
+}
+
+// The clock of a killed guest goes on, also in a checkpoint.
+func testBattery(r *rig) {
+	lead := r.lead()
+	kill := r.inject("kill guests=busy for=1h")
+	r.await("the clock to fall behind", func() bool { return r.lead() < lead-clockSlack-time.Second })
+	image := r.checkpoint()
+	r.faults(kill)
+	r.isOnTime(lead)
+	r.restore(image, api.WayInPlace)
+	r.isOnTime(lead)
 }
 
 // A rollback ends all faults, keeps the QEMUs, and delivers no frame that has waited for a paused guest.
@@ -208,11 +277,15 @@ func TestGuestFaults_OutliveTheAgent(t *testing.T) {
 	r := newRig(t)
 	r.bootPair()
 	r.step("nobody comes back", func(r *rig) {
-		r.inject("kill guests=busy for=2s")
+		before := r.realTime("busy")
+		r.inject("kill guests=busy for=4s")
 		r.inject("pause guests=idle for=2s")
 		r.inject("slow guests=idle for=2s speed=5%")
 		r.endAgent(syscall.SIGKILL)
 		r.await("the end of the sentries", func() bool { return len(r.sentries()) == 0 })
+		if passed := r.realTime("busy").Sub(before); passed < 3*time.Second {
+			r.t.Errorf("the clock of the killed guest has advanced by %s", passed)
+		}
 		r.noTrace()
 		r.awaitBoots(2)
 		r.startAgent()

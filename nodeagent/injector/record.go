@@ -35,6 +35,9 @@ type record struct {
 	Hits    uint64            `json:"hits,omitempty"` // on the wire
 	Details []string          `json:"details,omitempty"`
 	Strikes []json.RawMessage `json:"strikes,omitempty"`
+
+	GuestHits map[string]uint64 `json:"guest_hits,omitempty"` // on the wire
+	Failures  []string          `json:"failures,omitempty"`   // on the wire
 }
 
 func (e *entry) path() string { return filepath.Join(e.ledger.dir, strconv.Itoa(e.number)+".json") }
@@ -46,7 +49,8 @@ func (e *entry) store() (err error) {
 	r := record{
 		Version: recordVersion, Epoch: e.ledger.epoch, Number: e.number, Arrived: e.arrived, Phase: e.phase,
 		Failed: e.failed.Load(), Hits: e.counted.GetHits(), Details: e.counted.GetDetails(),
-		Strikes: make([]json.RawMessage, len(e.strikes)),
+		Strikes: make([]json.RawMessage, len(e.strikes)), GuestHits: e.counted.GetGuestHits(),
+		Failures: e.counted.GetFailures(),
 	}
 	if r.Request, err = proto.Marshal(&api.BeginFaultRequest{Id: e.id, Fault: e.fault, Whole: e.whole}); err != nil {
 		return fmt.Errorf("encode the fault: %w", err)
@@ -110,7 +114,7 @@ func (l *ledger) read(path string) (*entry, error) {
 	}
 	e := l.newEntry(req, r.Arrived)
 	e.number, e.phase, e.stored = r.Number, r.Phase, r
-	e.counted = &api.FaultState{Hits: r.Hits, Details: r.Details}
+	e.counted = &api.FaultState{Hits: r.Hits, Details: r.Details, GuestHits: r.GuestHits, Failures: r.Failures}
 	e.failed.Store(r.Failed)
 	for i, encoded := range r.Strikes {
 		s := &strike{entry: e, index: i, Fault: e.fault}

@@ -30,6 +30,8 @@ type guestKind struct {
 	count func(context.Context, *strike) error
 	// end precedes Undo if an agent undoes the strike, and follows it if a sentry has done that. It is idempotent.
 	end func(context.Context, *strike) error
+	// revert follows Undo if an agent undoes the strike and the guest carries on. It may be called again.
+	revert func(context.Context, *strike) error
 }
 
 func kindOf(f *api.Fault) (guestKind, bool) {
@@ -60,6 +62,10 @@ type strike struct {
 
 	Hits    uint64   `json:"hits,omitempty"`
 	Details []string `json:"details,omitempty"`
+	Failure string   `json:"failure,omitempty"` // what it has left undone for good
+
+	LostWrites uint64  `json:"lost_writes,omitempty"`
+	Unflushed  []write `json:"unflushed,omitempty"`
 
 	Speed    float64      `json:"speed,omitempty"` // see sentry.Order
 	QEMU     process.ID   `json:"qemu"`
@@ -87,6 +93,9 @@ func (s *strike) plan(ctx context.Context) error {
 	case s.entry.ledger.cluster.Ending(g) != nil:
 		return fault.New(fault.Invalid, "it has ended")
 	}
+	if s.Guest.Marks().Frozen {
+		return fault.New(fault.Invalid, "it is frozen: %s", s.Guest.Marks().Reason)
+	}
 	s.QEMU = s.Guest.Machine.State().Process()
 	if err := s.kind().plan(ctx, s); err != nil {
 		return err
@@ -100,6 +109,9 @@ func (s *strike) inTurn(ctx context.Context, step func(context.Context) error) e
 		return err
 	}
 	defer s.Guest.EndTurn()
+	if s.Guest.Marks().Frozen && s.Speed == 0 { // by another fault
+		defer sentry.Hurry(s.Guest.Dir).End()
+	}
 	return step(ctx)
 }
 
@@ -134,7 +146,7 @@ func (s *strike) later(ctx context.Context) error {
 
 func (s *strike) count(ctx context.Context) error {
 	count := s.kind().count
-	if count == nil {
+	if count == nil || s.Guest.Marks().Frozen { // it would have to run for that
 		return nil
 	}
 	return s.inTurn(ctx, func(ctx context.Context) error {
@@ -150,7 +162,9 @@ func (s *strike) count(ctx context.Context) error {
 // Preconditions: the caller has the guest's turn.
 func (s *strike) save() error {
 	if s.Fault.GetForMs() > 0 || s.Undo.Resume {
-		s.mark(guest.Mark{Reason: s.entry.title(), Holds: s.Undo.Resume})
+		s.mark(guest.Mark{
+			Reason: s.entry.title(), Holds: s.Undo.Resume, Frozen: s.Speed == sentry.Standstill, Battery: s.Undo.Battery,
+		})
 	}
 	if s.Undo.Empty() && s.Speed == 0 {
 		return s.entry.storeStrike(s)
@@ -216,11 +230,17 @@ func (s *strike) repair(ctx context.Context) error {
 // Preconditions: the caller has the guest's turn.
 func (s *strike) undo(ctx context.Context) error {
 	err := s.repair(ctx)
+	if err == nil {
+		err = s.catchUp(ctx)
+	}
 	if err == nil && s.Undo.Resume {
 		// A sentry may have resumed the guest already. A guest that has failed meanwhile cannot be resumed.
 		if err = s.host().Continue(ctx, s.Guest); errors.Is(err, vmm.ErrRan) || sentry.IsRefusal(err) {
 			err = nil
 		}
+	}
+	if revert := s.kind().revert; err == nil && revert != nil {
+		err = revert(ctx, s)
 	}
 	if err != nil && !errors.Is(err, vmm.ErrGone) {
 		return err

@@ -22,3 +22,28 @@ func (in *Injector) beginWire(
 func (in *Injector) readWire(_ context.Context, c *guest.Cluster, id string, end bool) (*api.FaultState, error) {
 	return in.Wire.ReadFault(c.Name, id, end)
 }
+
+// cushioned returns begin for a fault that keeps its guest from taking frames. That must not hold up the guest's
+// senders, whose frames for others would wait, too.
+func cushioned(begin func(context.Context, *strike) error) func(context.Context, *strike) error {
+	return func(ctx context.Context, s *strike) error {
+		if l := s.entry.ledger; len(s.Guest.NICs) > 0 {
+			if err := l.in.Wire.Cushion(l.cluster.Name, l.epoch, s.cushionID(), s.Name, s.entry.left()); err != nil {
+				return err
+			}
+		}
+		return begin(ctx, s)
+	}
+}
+
+func (s *strike) cushionID() string { return s.entry.id + "/" + s.Name }
+
+// endCushion never keeps a guest from being repaired, because the data plane ends the rule by itself.
+func endCushion(ctx context.Context, s *strike) error {
+	l := s.entry.ledger
+	state, err := l.in.readWire(ctx, l.cluster, s.cushionID(), true)
+	if s.Details = append(s.Details, state.GetDetails()...); err != nil {
+		s.entry.log.Warn("cannot end a fault in the data plane", "guest", s.Name, "error", err)
+	}
+	return nil
+}

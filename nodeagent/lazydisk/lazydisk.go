@@ -190,6 +190,9 @@ func (d *Disks) switchAll(ctx context.Context) {
 }
 
 func (d *Disks) switchGuest(ctx context.Context, g *guest.Guest, reports map[string]filler.Report) error {
+	if g.Marks().Frozen { // its monitor would hold up the other guests
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, switchBudget)
 	defer cancel()
 	dirs, err := filler.JobsOf(g.Dir)

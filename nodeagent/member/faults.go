@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"fermata/nodeagent/sentry"
 	"fermata/vmm"
 )
 
@@ -17,6 +18,9 @@ func keepFaultsOff(ctx context.Context, g *guestCut) error {
 		return err
 	}
 	g.hasTurn, g.struck = true, g.Held()
+	if err := g.Marks().Battery.CatchUp(ctx, g.Machine.Command); !sentry.IsRefusal(err) {
+		return err
+	}
 	return nil
 }
 

@@ -54,8 +54,9 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		s.between = stepChannels
 	}
 	w.session = s
-	s.haste = sentry.Hurry(r.cluster.Dirs()...)
+	s.haste, s.thaw = sentry.Hurry(r.cluster.Dirs()...), sentry.Thaw(r.cluster.Dirs()...)
 	for _, g := range r.cluster.Guests() {
+		g.NoteThaw()
 		if err := r.node.Host.RefuseStopped(ctx, r.cluster, g); err != nil {
 			return next, err
 		}

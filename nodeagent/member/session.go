@@ -45,6 +45,7 @@ type session struct {
 	guests  []*guestCut
 
 	haste *sentry.Haste // lets guests that a fault slows down run at full speed until they are cut
+	thaw  *sentry.Haste // lets frozen guests run until the round ends, because it needs their monitors
 
 	forecast *forecast // of the pauses; nil until prepare has chosen the volumes
 
@@ -142,6 +143,7 @@ func (s *session) standing() bool {
 // yet. It waits for copying that still runs in the background. It does not resume guests, and is
 // idempotent.
 func (s *session) discard() error {
+	defer s.thaw.End()
 	s.endCut()
 	if !s.standing() { // otherwise resume does
 		s.haste.End()

@@ -154,6 +154,13 @@ func undo(ctx context.Context, o Order) error {
 	if err != nil || !o.Undo.Resume {
 		return err
 	}
+	var now qmp.RunState
+	if err = monitor.Execute(ctx, "query-status", nil, &now); err == nil && !now.Running {
+		err = o.Undo.Battery.CatchUp(ctx, execute)
+	}
+	if err != nil && !IsRefusal(err) {
+		return err
+	}
 	if err := monitor.Cont(ctx); !IsRefusal(err) { // a guest that has failed meanwhile cannot be resumed
 		return err
 	}

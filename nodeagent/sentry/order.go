@@ -20,12 +20,16 @@ import (
 	"os"
 	"time"
 
+	"fermata/nodeagent/internal/battery"
 	"fermata/vmm/process"
 	"fermata/vmm/qmp"
 )
 
 // Grace is how long a sentry waits for a living agent, after the deadline and after the agent's latest Order.
 const Grace = 10 * time.Second
+
+// Standstill is the speed of a guest that runs only during Hurry and Thaw.
+const Standstill = 1e-9
 
 // Order tells a sentry what to do. It replaces the previous one.
 type Order struct {
@@ -35,7 +39,7 @@ type Order struct {
 	Undo     Undo
 
 	// Only the first Order can slow the guest down:
-	Speed float64 // share of the time in which QEMU runs; 0: all
+	Speed float64 // share of the time in which QEMU runs, or Standstill; 0: all
 	Dir   string  // of the guest; see Hurry
 }
 
@@ -44,6 +48,8 @@ type Undo struct {
 	Commands []Command `json:"commands,omitempty"` // in this order; QEMU may refuse any of them
 	Resume   bool      `json:"resume,omitempty"`   // the guest is resumed after that
 	Files    []string  `json:"files,omitempty"`    // are removed last
+
+	Battery battery.Clock `json:"battery,omitzero"` // catches up before the guest is resumed
 }
 
 // Command is a command for QEMU's monitor.

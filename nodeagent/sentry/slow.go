@@ -28,6 +28,10 @@ const (
 func slow(ctx context.Context, qemu *process.Process, o Order) {
 	ctx, cancel := context.WithTimeout(ctx, o.Deadline-fencer.Now())
 	defer cancel()
+	if o.Speed == Standstill {
+		freeze(ctx, qemu, o.Dir)
+		return
+	}
 	run := max(time.Duration(float64(period)*o.Speed), shortestRun)
 	var owed time.Duration // sleeps are not exact, so each stop makes up for the errors so far
 	for resumed := time.Now(); wait.For(ctx, run) == nil; resumed = time.Now() {
@@ -45,6 +49,19 @@ func slow(ctx context.Context, qemu *process.Process, o Order) {
 		_ = qemu.Signal(unix.SIGCONT)
 		owed = max(owed-time.Since(stopped), -longestStop)
 	}
+}
+
+// freeze keeps QEMU stopped until ctx ends, except during Hurry and Thaw.
+func freeze(ctx context.Context, qemu *process.Process, dir string) {
+	_ = wait.Until(ctx, period, func() (bool, error) { // it ends only with ctx; signals fail as in slow
+		if hurried(dir) || Thawed(dir) {
+			_ = qemu.Signal(unix.SIGCONT)
+		} else {
+			_ = qemu.Signal(unix.SIGSTOP)
+		}
+		return false, nil
+	})
+	_ = qemu.Signal(unix.SIGCONT)
 }
 
 // Haste lets guests run at full speed. The nil Haste has no guests.
@@ -67,6 +84,30 @@ func Hurry(dirs ...string) *Haste {
 		cancel()
 	}
 	return h
+}
+
+// Thaw is like Hurry, but only for guests at Standstill, whose monitors would not answer at all. Its lock is of the
+// other kind (F_OFD_SETLK in fcntl(2)).
+func Thaw(dirs ...string) *Haste {
+	h := &Haste{}
+	for _, dir := range dirs {
+		if f, err := os.Open(dir); err == nil {
+			h.locked = append(h.locked, f)
+			_ = unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK}) // or the guest stays frozen
+		}
+	}
+	return h
+}
+
+// Thawed reports whether Thaw is in force for the guest with a directory.
+func Thawed(dir string) bool {
+	f, err := os.Open(dir)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = f.Close() }() // nothing was written
+	lock := unix.Flock_t{Type: unix.F_WRLCK}
+	return unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &lock) == nil && lock.Type != unix.F_UNLCK
 }
 
 // End lets the sentries slow the guests down again. It is idempotent.

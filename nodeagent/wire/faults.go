@@ -46,14 +46,20 @@ func (w *Wire) BeginFault(req *api.BeginFaultRequest, deadline time.Time) error 
 	return Fault(err)
 }
 
+// Cushion keeps a guest that takes too few frames from holding up its senders, for a time. ReadFault ends that earlier.
+func (w *Wire) Cushion(cluster string, epoch uint64, id, guest string, lasts time.Duration) error {
+	rule := impair.Rule{ID: id, Action: impair.Hold, For: lasts, Cushion: guest} // without cards, it holds no frame
+	return Fault(w.Plane.BeginFault(cluster, epoch, rule, false))
+}
+
 // ReadFault returns the state of a fault on the wire, or nil if the data plane does not have it. With end, it undoes
 // the fault, and the data plane forgets it.
 func (w *Wire) ReadFault(cluster, id string, end bool) (*api.FaultState, error) {
-	s, err := w.Plane.ReadFault(cluster, id, end)
+	s, err := w.Plane.ReportFault(cluster, id, end)
 	if err != nil || s == nil {
 		return nil, Fault(err)
 	}
-	state := &api.FaultState{Id: id, Active: s.Active, Hits: s.Hits}
+	state := &api.FaultState{Id: id, Active: s.Active, Hits: s.Hits, GuestHits: s.Guests}
 	if s.Overflow > 0 {
 		state.Details = []string{fmt.Sprintf("%d frames were dropped because too many waited", s.Overflow)}
 	}

@@ -1578,6 +1578,94 @@ func (x *ListClustersReply) GetClusters() []*Cluster {
 	return nil
 }
 
+type GetImageRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetImageRequest) Reset() {
+	*x = GetImageRequest{}
+	mi := &file_fermata_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetImageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetImageRequest) ProtoMessage() {}
+
+func (x *GetImageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetImageRequest.ProtoReflect.Descriptor instead.
+func (*GetImageRequest) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *GetImageRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type GetImageReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Content       string                 `protobuf:"bytes,1,opt,name=content,proto3" json:"content,omitempty"` // is equal for images that a guest cannot tell apart
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetImageReply) Reset() {
+	*x = GetImageReply{}
+	mi := &file_fermata_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetImageReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetImageReply) ProtoMessage() {}
+
+func (x *GetImageReply) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetImageReply.ProtoReflect.Descriptor instead.
+func (*GetImageReply) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *GetImageReply) GetContent() string {
+	if x != nil {
+		return x.Content
+	}
+	return ""
+}
+
 type GetClusterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1587,7 +1675,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[18]
+	mi := &file_fermata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1599,7 +1687,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[18]
+	mi := &file_fermata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1612,7 +1700,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{18}
+	return file_fermata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetClusterRequest) GetName() string {
@@ -1638,7 +1726,7 @@ type StartClusterRequest struct {
 
 func (x *StartClusterRequest) Reset() {
 	*x = StartClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[19]
+	mi := &file_fermata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1650,7 +1738,7 @@ func (x *StartClusterRequest) String() string {
 func (*StartClusterRequest) ProtoMessage() {}
 
 func (x *StartClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[19]
+	mi := &file_fermata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1663,7 +1751,7 @@ func (x *StartClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartClusterRequest.ProtoReflect.Descriptor instead.
 func (*StartClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{19}
+	return file_fermata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *StartClusterRequest) GetName() string {
@@ -1710,7 +1798,7 @@ type MemoryArrival struct {
 
 func (x *MemoryArrival) Reset() {
 	*x = MemoryArrival{}
-	mi := &file_fermata_proto_msgTypes[20]
+	mi := &file_fermata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1722,7 +1810,7 @@ func (x *MemoryArrival) String() string {
 func (*MemoryArrival) ProtoMessage() {}
 
 func (x *MemoryArrival) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[20]
+	mi := &file_fermata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1735,7 +1823,7 @@ func (x *MemoryArrival) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryArrival.ProtoReflect.Descriptor instead.
 func (*MemoryArrival) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{20}
+	return file_fermata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *MemoryArrival) GetMissingBytes() uint64 {
@@ -1801,7 +1889,7 @@ type GuestLoad struct {
 
 func (x *GuestLoad) Reset() {
 	*x = GuestLoad{}
-	mi := &file_fermata_proto_msgTypes[21]
+	mi := &file_fermata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1813,7 +1901,7 @@ func (x *GuestLoad) String() string {
 func (*GuestLoad) ProtoMessage() {}
 
 func (x *GuestLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[21]
+	mi := &file_fermata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,7 +1914,7 @@ func (x *GuestLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestLoad.ProtoReflect.Descriptor instead.
 func (*GuestLoad) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{21}
+	return file_fermata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GuestLoad) GetGuest() string {
@@ -1875,7 +1963,7 @@ type StepTime struct {
 
 func (x *StepTime) Reset() {
 	*x = StepTime{}
-	mi := &file_fermata_proto_msgTypes[22]
+	mi := &file_fermata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1887,7 +1975,7 @@ func (x *StepTime) String() string {
 func (*StepTime) ProtoMessage() {}
 
 func (x *StepTime) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[22]
+	mi := &file_fermata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1900,7 +1988,7 @@ func (x *StepTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepTime.ProtoReflect.Descriptor instead.
 func (*StepTime) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{22}
+	return file_fermata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *StepTime) GetStep() string {
@@ -1927,7 +2015,7 @@ type StopClusterRequest struct {
 
 func (x *StopClusterRequest) Reset() {
 	*x = StopClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[23]
+	mi := &file_fermata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1939,7 +2027,7 @@ func (x *StopClusterRequest) String() string {
 func (*StopClusterRequest) ProtoMessage() {}
 
 func (x *StopClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[23]
+	mi := &file_fermata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1952,7 +2040,7 @@ func (x *StopClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopClusterRequest.ProtoReflect.Descriptor instead.
 func (*StopClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{23}
+	return file_fermata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StopClusterRequest) GetName() string {
@@ -1979,7 +2067,7 @@ type DeleteClusterRequest struct {
 
 func (x *DeleteClusterRequest) Reset() {
 	*x = DeleteClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[24]
+	mi := &file_fermata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1991,7 +2079,7 @@ func (x *DeleteClusterRequest) String() string {
 func (*DeleteClusterRequest) ProtoMessage() {}
 
 func (x *DeleteClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[24]
+	mi := &file_fermata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2004,7 +2092,7 @@ func (x *DeleteClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteClusterRequest.ProtoReflect.Descriptor instead.
 func (*DeleteClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{24}
+	return file_fermata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DeleteClusterRequest) GetName() string {
@@ -2030,7 +2118,7 @@ type DeleteClusterReply struct {
 
 func (x *DeleteClusterReply) Reset() {
 	*x = DeleteClusterReply{}
-	mi := &file_fermata_proto_msgTypes[25]
+	mi := &file_fermata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2042,7 +2130,7 @@ func (x *DeleteClusterReply) String() string {
 func (*DeleteClusterReply) ProtoMessage() {}
 
 func (x *DeleteClusterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[25]
+	mi := &file_fermata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2055,7 +2143,7 @@ func (x *DeleteClusterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteClusterReply.ProtoReflect.Descriptor instead.
 func (*DeleteClusterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{25}
+	return file_fermata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DeleteClusterReply) GetDropped() []string {
@@ -2075,7 +2163,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_fermata_proto_msgTypes[26]
+	mi := &file_fermata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2087,7 +2175,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[26]
+	mi := &file_fermata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2100,7 +2188,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{26}
+	return file_fermata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *SetScheduleRequest) GetCluster() string {
@@ -2132,7 +2220,7 @@ type CheckpointSchedule struct {
 
 func (x *CheckpointSchedule) Reset() {
 	*x = CheckpointSchedule{}
-	mi := &file_fermata_proto_msgTypes[27]
+	mi := &file_fermata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2144,7 +2232,7 @@ func (x *CheckpointSchedule) String() string {
 func (*CheckpointSchedule) ProtoMessage() {}
 
 func (x *CheckpointSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[27]
+	mi := &file_fermata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2157,7 +2245,7 @@ func (x *CheckpointSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointSchedule.ProtoReflect.Descriptor instead.
 func (*CheckpointSchedule) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{27}
+	return file_fermata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CheckpointSchedule) GetEvery() string {
@@ -2209,7 +2297,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_fermata_proto_msgTypes[28]
+	mi := &file_fermata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2221,7 +2309,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[28]
+	mi := &file_fermata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2234,7 +2322,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{28}
+	return file_fermata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Retention) GetLast() uint32 {
@@ -2292,7 +2380,7 @@ type ScheduleStatus struct {
 
 func (x *ScheduleStatus) Reset() {
 	*x = ScheduleStatus{}
-	mi := &file_fermata_proto_msgTypes[29]
+	mi := &file_fermata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2304,7 +2392,7 @@ func (x *ScheduleStatus) String() string {
 func (*ScheduleStatus) ProtoMessage() {}
 
 func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[29]
+	mi := &file_fermata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2317,7 +2405,7 @@ func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleStatus.ProtoReflect.Descriptor instead.
 func (*ScheduleStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{29}
+	return file_fermata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ScheduleStatus) GetSchedule() *CheckpointSchedule {
@@ -2400,7 +2488,7 @@ type SetRecoveryRequest struct {
 
 func (x *SetRecoveryRequest) Reset() {
 	*x = SetRecoveryRequest{}
-	mi := &file_fermata_proto_msgTypes[30]
+	mi := &file_fermata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2412,7 +2500,7 @@ func (x *SetRecoveryRequest) String() string {
 func (*SetRecoveryRequest) ProtoMessage() {}
 
 func (x *SetRecoveryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[30]
+	mi := &file_fermata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2425,7 +2513,7 @@ func (x *SetRecoveryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRecoveryRequest.ProtoReflect.Descriptor instead.
 func (*SetRecoveryRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{30}
+	return file_fermata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SetRecoveryRequest) GetCluster() string {
@@ -2458,7 +2546,7 @@ type RecoveryPolicy struct {
 
 func (x *RecoveryPolicy) Reset() {
 	*x = RecoveryPolicy{}
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2470,7 +2558,7 @@ func (x *RecoveryPolicy) String() string {
 func (*RecoveryPolicy) ProtoMessage() {}
 
 func (x *RecoveryPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2483,7 +2571,7 @@ func (x *RecoveryPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryPolicy.ProtoReflect.Descriptor instead.
 func (*RecoveryPolicy) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{31}
+	return file_fermata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RecoveryPolicy) GetMode() string {
@@ -2544,7 +2632,7 @@ type RecoveryStatus struct {
 
 func (x *RecoveryStatus) Reset() {
 	*x = RecoveryStatus{}
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2556,7 +2644,7 @@ func (x *RecoveryStatus) String() string {
 func (*RecoveryStatus) ProtoMessage() {}
 
 func (x *RecoveryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2569,7 +2657,7 @@ func (x *RecoveryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryStatus.ProtoReflect.Descriptor instead.
 func (*RecoveryStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{32}
+	return file_fermata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RecoveryStatus) GetPolicy() *RecoveryPolicy {
@@ -2657,7 +2745,7 @@ type CheckpointRequest struct {
 
 func (x *CheckpointRequest) Reset() {
 	*x = CheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2669,7 +2757,7 @@ func (x *CheckpointRequest) String() string {
 func (*CheckpointRequest) ProtoMessage() {}
 
 func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2682,7 +2770,7 @@ func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{33}
+	return file_fermata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CheckpointRequest) GetCluster() string {
@@ -2771,7 +2859,7 @@ type CancelCheckpointRequest struct {
 
 func (x *CancelCheckpointRequest) Reset() {
 	*x = CancelCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2783,7 +2871,7 @@ func (x *CancelCheckpointRequest) String() string {
 func (*CancelCheckpointRequest) ProtoMessage() {}
 
 func (x *CancelCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2796,7 +2884,7 @@ func (x *CancelCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CancelCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{34}
+	return file_fermata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CancelCheckpointRequest) GetCluster() string {
@@ -2814,7 +2902,7 @@ type CancelCheckpointReply struct {
 
 func (x *CancelCheckpointReply) Reset() {
 	*x = CancelCheckpointReply{}
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2826,7 +2914,7 @@ func (x *CancelCheckpointReply) String() string {
 func (*CancelCheckpointReply) ProtoMessage() {}
 
 func (x *CancelCheckpointReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2839,7 +2927,7 @@ func (x *CancelCheckpointReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCheckpointReply.ProtoReflect.Descriptor instead.
 func (*CancelCheckpointReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{35}
+	return file_fermata_proto_rawDescGZIP(), []int{37}
 }
 
 type ListCheckpointsRequest struct {
@@ -2851,7 +2939,7 @@ type ListCheckpointsRequest struct {
 
 func (x *ListCheckpointsRequest) Reset() {
 	*x = ListCheckpointsRequest{}
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2863,7 +2951,7 @@ func (x *ListCheckpointsRequest) String() string {
 func (*ListCheckpointsRequest) ProtoMessage() {}
 
 func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2876,7 +2964,7 @@ func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsRequest.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{36}
+	return file_fermata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListCheckpointsRequest) GetCluster() string {
@@ -2895,7 +2983,7 @@ type ListCheckpointsReply struct {
 
 func (x *ListCheckpointsReply) Reset() {
 	*x = ListCheckpointsReply{}
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2907,7 +2995,7 @@ func (x *ListCheckpointsReply) String() string {
 func (*ListCheckpointsReply) ProtoMessage() {}
 
 func (x *ListCheckpointsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2920,7 +3008,7 @@ func (x *ListCheckpointsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsReply.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{37}
+	return file_fermata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListCheckpointsReply) GetCheckpoints() []*Checkpoint {
@@ -2939,7 +3027,7 @@ type GetCheckpointRequest struct {
 
 func (x *GetCheckpointRequest) Reset() {
 	*x = GetCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2951,7 +3039,7 @@ func (x *GetCheckpointRequest) String() string {
 func (*GetCheckpointRequest) ProtoMessage() {}
 
 func (x *GetCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2964,7 +3052,7 @@ func (x *GetCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*GetCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{38}
+	return file_fermata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *GetCheckpointRequest) GetId() string {
@@ -2983,7 +3071,7 @@ type VerifyCheckpointRequest struct {
 
 func (x *VerifyCheckpointRequest) Reset() {
 	*x = VerifyCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2995,7 +3083,7 @@ func (x *VerifyCheckpointRequest) String() string {
 func (*VerifyCheckpointRequest) ProtoMessage() {}
 
 func (x *VerifyCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3008,7 +3096,7 @@ func (x *VerifyCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*VerifyCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{39}
+	return file_fermata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *VerifyCheckpointRequest) GetId() string {
@@ -3027,7 +3115,7 @@ type DeleteCheckpointRequest struct {
 
 func (x *DeleteCheckpointRequest) Reset() {
 	*x = DeleteCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3039,7 +3127,7 @@ func (x *DeleteCheckpointRequest) String() string {
 func (*DeleteCheckpointRequest) ProtoMessage() {}
 
 func (x *DeleteCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3052,7 +3140,7 @@ func (x *DeleteCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{40}
+	return file_fermata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DeleteCheckpointRequest) GetId() string {
@@ -3071,7 +3159,7 @@ type DeleteCheckpointReply struct {
 
 func (x *DeleteCheckpointReply) Reset() {
 	*x = DeleteCheckpointReply{}
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3083,7 +3171,7 @@ func (x *DeleteCheckpointReply) String() string {
 func (*DeleteCheckpointReply) ProtoMessage() {}
 
 func (x *DeleteCheckpointReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3096,7 +3184,7 @@ func (x *DeleteCheckpointReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpointReply.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpointReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{41}
+	return file_fermata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DeleteCheckpointReply) GetFreedBytes() uint64 {
@@ -3128,7 +3216,7 @@ type RestartRequest struct {
 
 func (x *RestartRequest) Reset() {
 	*x = RestartRequest{}
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3140,7 +3228,7 @@ func (x *RestartRequest) String() string {
 func (*RestartRequest) ProtoMessage() {}
 
 func (x *RestartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3153,7 +3241,7 @@ func (x *RestartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartRequest.ProtoReflect.Descriptor instead.
 func (*RestartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{42}
+	return file_fermata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RestartRequest) GetCluster() string {
@@ -3259,7 +3347,7 @@ type BranchRequest struct {
 
 func (x *BranchRequest) Reset() {
 	*x = BranchRequest{}
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3271,7 +3359,7 @@ func (x *BranchRequest) String() string {
 func (*BranchRequest) ProtoMessage() {}
 
 func (x *BranchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3284,7 +3372,7 @@ func (x *BranchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BranchRequest.ProtoReflect.Descriptor instead.
 func (*BranchRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{43}
+	return file_fermata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *BranchRequest) GetCheckpointId() string {
@@ -3365,7 +3453,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3377,7 +3465,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3390,7 +3478,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{44}
+	return file_fermata_proto_rawDescGZIP(), []int{46}
 }
 
 type ListNodesReply struct {
@@ -3402,7 +3490,7 @@ type ListNodesReply struct {
 
 func (x *ListNodesReply) Reset() {
 	*x = ListNodesReply{}
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3414,7 +3502,7 @@ func (x *ListNodesReply) String() string {
 func (*ListNodesReply) ProtoMessage() {}
 
 func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3427,7 +3515,7 @@ func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesReply.ProtoReflect.Descriptor instead.
 func (*ListNodesReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{45}
+	return file_fermata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListNodesReply) GetNodes() []*NodeInfo {
@@ -3446,7 +3534,7 @@ type GetNodeRequest struct {
 
 func (x *GetNodeRequest) Reset() {
 	*x = GetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3458,7 +3546,7 @@ func (x *GetNodeRequest) String() string {
 func (*GetNodeRequest) ProtoMessage() {}
 
 func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3471,7 +3559,7 @@ func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{46}
+	return file_fermata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *GetNodeRequest) GetName() string {
@@ -3492,7 +3580,7 @@ type CordonNodeRequest struct {
 
 func (x *CordonNodeRequest) Reset() {
 	*x = CordonNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3504,7 +3592,7 @@ func (x *CordonNodeRequest) String() string {
 func (*CordonNodeRequest) ProtoMessage() {}
 
 func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3517,7 +3605,7 @@ func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CordonNodeRequest.ProtoReflect.Descriptor instead.
 func (*CordonNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{47}
+	return file_fermata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CordonNodeRequest) GetName() string {
@@ -3554,7 +3642,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3566,7 +3654,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3579,7 +3667,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{48}
+	return file_fermata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -3616,7 +3704,7 @@ type DrainReport struct {
 
 func (x *DrainReport) Reset() {
 	*x = DrainReport{}
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3628,7 +3716,7 @@ func (x *DrainReport) String() string {
 func (*DrainReport) ProtoMessage() {}
 
 func (x *DrainReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3641,7 +3729,7 @@ func (x *DrainReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainReport.ProtoReflect.Descriptor instead.
 func (*DrainReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{49}
+	return file_fermata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *DrainReport) GetNode() string {
@@ -3688,7 +3776,7 @@ type DrainedCluster struct {
 
 func (x *DrainedCluster) Reset() {
 	*x = DrainedCluster{}
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3700,7 +3788,7 @@ func (x *DrainedCluster) String() string {
 func (*DrainedCluster) ProtoMessage() {}
 
 func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3713,7 +3801,7 @@ func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainedCluster.ProtoReflect.Descriptor instead.
 func (*DrainedCluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{50}
+	return file_fermata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DrainedCluster) GetName() string {
@@ -3781,7 +3869,7 @@ type ForgetNodeRequest struct {
 
 func (x *ForgetNodeRequest) Reset() {
 	*x = ForgetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3793,7 +3881,7 @@ func (x *ForgetNodeRequest) String() string {
 func (*ForgetNodeRequest) ProtoMessage() {}
 
 func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3806,7 +3894,7 @@ func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNodeRequest.ProtoReflect.Descriptor instead.
 func (*ForgetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{51}
+	return file_fermata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ForgetNodeRequest) GetName() string {
@@ -3824,7 +3912,7 @@ type ForgetNodeReply struct {
 
 func (x *ForgetNodeReply) Reset() {
 	*x = ForgetNodeReply{}
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3836,7 +3924,7 @@ func (x *ForgetNodeReply) String() string {
 func (*ForgetNodeReply) ProtoMessage() {}
 
 func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3849,7 +3937,7 @@ func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNodeReply.ProtoReflect.Descriptor instead.
 func (*ForgetNodeReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{52}
+	return file_fermata_proto_rawDescGZIP(), []int{54}
 }
 
 type GetRevocationsRequest struct {
@@ -3860,7 +3948,7 @@ type GetRevocationsRequest struct {
 
 func (x *GetRevocationsRequest) Reset() {
 	*x = GetRevocationsRequest{}
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3872,7 +3960,7 @@ func (x *GetRevocationsRequest) String() string {
 func (*GetRevocationsRequest) ProtoMessage() {}
 
 func (x *GetRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3885,7 +3973,7 @@ func (x *GetRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*GetRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{53}
+	return file_fermata_proto_rawDescGZIP(), []int{55}
 }
 
 // RevocationList names the certificates that are revoked. A list only grows.
@@ -3899,7 +3987,7 @@ type RevocationList struct {
 
 func (x *RevocationList) Reset() {
 	*x = RevocationList{}
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3911,7 +3999,7 @@ func (x *RevocationList) String() string {
 func (*RevocationList) ProtoMessage() {}
 
 func (x *RevocationList) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3924,7 +4012,7 @@ func (x *RevocationList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevocationList.ProtoReflect.Descriptor instead.
 func (*RevocationList) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{54}
+	return file_fermata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RevocationList) GetCrl() []byte {
@@ -3953,7 +4041,7 @@ type ReadHistoryRequest struct {
 
 func (x *ReadHistoryRequest) Reset() {
 	*x = ReadHistoryRequest{}
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3965,7 +4053,7 @@ func (x *ReadHistoryRequest) String() string {
 func (*ReadHistoryRequest) ProtoMessage() {}
 
 func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3978,7 +4066,7 @@ func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ReadHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{55}
+	return file_fermata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ReadHistoryRequest) GetCluster() string {
@@ -4019,7 +4107,7 @@ type ReadHistoryReply struct {
 
 func (x *ReadHistoryReply) Reset() {
 	*x = ReadHistoryReply{}
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4031,7 +4119,7 @@ func (x *ReadHistoryReply) String() string {
 func (*ReadHistoryReply) ProtoMessage() {}
 
 func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4044,7 +4132,7 @@ func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryReply.ProtoReflect.Descriptor instead.
 func (*ReadHistoryReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{56}
+	return file_fermata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ReadHistoryReply) GetEntries() []*HistoryEntry {
@@ -4078,7 +4166,7 @@ type HistoryEntry struct {
 
 func (x *HistoryEntry) Reset() {
 	*x = HistoryEntry{}
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4090,7 +4178,7 @@ func (x *HistoryEntry) String() string {
 func (*HistoryEntry) ProtoMessage() {}
 
 func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4103,7 +4191,7 @@ func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEntry.ProtoReflect.Descriptor instead.
 func (*HistoryEntry) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{57}
+	return file_fermata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *HistoryEntry) GetNumber() uint64 {
@@ -4182,7 +4270,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4194,7 +4282,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4207,7 +4295,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{58}
+	return file_fermata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Operation) GetId() string {
@@ -4297,7 +4385,7 @@ type ListOperationsRequest struct {
 
 func (x *ListOperationsRequest) Reset() {
 	*x = ListOperationsRequest{}
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4309,7 +4397,7 @@ func (x *ListOperationsRequest) String() string {
 func (*ListOperationsRequest) ProtoMessage() {}
 
 func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4322,7 +4410,7 @@ func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsRequest.ProtoReflect.Descriptor instead.
 func (*ListOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{59}
+	return file_fermata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListOperationsRequest) GetCluster() string {
@@ -4348,7 +4436,7 @@ type ListOperationsReply struct {
 
 func (x *ListOperationsReply) Reset() {
 	*x = ListOperationsReply{}
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4360,7 +4448,7 @@ func (x *ListOperationsReply) String() string {
 func (*ListOperationsReply) ProtoMessage() {}
 
 func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4373,7 +4461,7 @@ func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsReply.ProtoReflect.Descriptor instead.
 func (*ListOperationsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{60}
+	return file_fermata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListOperationsReply) GetOperations() []*Operation {
@@ -4393,7 +4481,7 @@ type GetOperationRequest struct {
 
 func (x *GetOperationRequest) Reset() {
 	*x = GetOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4405,7 +4493,7 @@ func (x *GetOperationRequest) String() string {
 func (*GetOperationRequest) ProtoMessage() {}
 
 func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4418,7 +4506,7 @@ func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOperationRequest.ProtoReflect.Descriptor instead.
 func (*GetOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{61}
+	return file_fermata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *GetOperationRequest) GetId() string {
@@ -4444,7 +4532,7 @@ type CancelOperationRequest struct {
 
 func (x *CancelOperationRequest) Reset() {
 	*x = CancelOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4456,7 +4544,7 @@ func (x *CancelOperationRequest) String() string {
 func (*CancelOperationRequest) ProtoMessage() {}
 
 func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4469,7 +4557,7 @@ func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelOperationRequest.ProtoReflect.Descriptor instead.
 func (*CancelOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{62}
+	return file_fermata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *CancelOperationRequest) GetId() string {
@@ -4492,7 +4580,7 @@ type ConsoleRequest struct {
 
 func (x *ConsoleRequest) Reset() {
 	*x = ConsoleRequest{}
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4504,7 +4592,7 @@ func (x *ConsoleRequest) String() string {
 func (*ConsoleRequest) ProtoMessage() {}
 
 func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4517,7 +4605,7 @@ func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleRequest.ProtoReflect.Descriptor instead.
 func (*ConsoleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{63}
+	return file_fermata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ConsoleRequest) GetCluster() string {
@@ -4565,7 +4653,7 @@ type ConsoleChunk struct {
 
 func (x *ConsoleChunk) Reset() {
 	*x = ConsoleChunk{}
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4577,7 +4665,7 @@ func (x *ConsoleChunk) String() string {
 func (*ConsoleChunk) ProtoMessage() {}
 
 func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4590,7 +4678,7 @@ func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleChunk.ProtoReflect.Descriptor instead.
 func (*ConsoleChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{64}
+	return file_fermata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ConsoleChunk) GetData() []byte {
@@ -4617,7 +4705,7 @@ type ScreenshotRequest struct {
 
 func (x *ScreenshotRequest) Reset() {
 	*x = ScreenshotRequest{}
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4629,7 +4717,7 @@ func (x *ScreenshotRequest) String() string {
 func (*ScreenshotRequest) ProtoMessage() {}
 
 func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4642,7 +4730,7 @@ func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotRequest.ProtoReflect.Descriptor instead.
 func (*ScreenshotRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{65}
+	return file_fermata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ScreenshotRequest) GetCluster() string {
@@ -4668,7 +4756,7 @@ type ScreenshotReply struct {
 
 func (x *ScreenshotReply) Reset() {
 	*x = ScreenshotReply{}
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4680,7 +4768,7 @@ func (x *ScreenshotReply) String() string {
 func (*ScreenshotReply) ProtoMessage() {}
 
 func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4693,7 +4781,7 @@ func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotReply.ProtoReflect.Descriptor instead.
 func (*ScreenshotReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{66}
+	return file_fermata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ScreenshotReply) GetPng() []byte {
@@ -4721,7 +4809,7 @@ type AttachRequest struct {
 
 func (x *AttachRequest) Reset() {
 	*x = AttachRequest{}
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4733,7 +4821,7 @@ func (x *AttachRequest) String() string {
 func (*AttachRequest) ProtoMessage() {}
 
 func (x *AttachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4746,7 +4834,7 @@ func (x *AttachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachRequest.ProtoReflect.Descriptor instead.
 func (*AttachRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{67}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AttachRequest) GetTarget() *AttachTarget {
@@ -4792,7 +4880,7 @@ type AttachTarget struct {
 
 func (x *AttachTarget) Reset() {
 	*x = AttachTarget{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4804,7 +4892,7 @@ func (x *AttachTarget) String() string {
 func (*AttachTarget) ProtoMessage() {}
 
 func (x *AttachTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4817,7 +4905,7 @@ func (x *AttachTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachTarget.ProtoReflect.Descriptor instead.
 func (*AttachTarget) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AttachTarget) GetCluster() string {
@@ -4876,7 +4964,7 @@ type AttachReply struct {
 
 func (x *AttachReply) Reset() {
 	*x = AttachReply{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4888,7 +4976,7 @@ func (x *AttachReply) String() string {
 func (*AttachReply) ProtoMessage() {}
 
 func (x *AttachReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4901,7 +4989,7 @@ func (x *AttachReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachReply.ProtoReflect.Descriptor instead.
 func (*AttachReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *AttachReply) GetKeys() []byte {
@@ -4946,18 +5034,21 @@ type Fault struct {
 	Network        string   `protobuf:"bytes,8,opt,name=network,proto3" json:"network,omitempty"`                                         // empty: all
 	Protocol       string   `protobuf:"bytes,9,opt,name=protocol,proto3" json:"protocol,omitempty"`                                       // tcp, udp, icmp or arp; empty: all frames
 	Port           uint32   `protobuf:"varint,10,opt,name=port,proto3" json:"port,omitempty"`                                             // source or destination; 0: any
-	Probability    float64  `protobuf:"fixed64,11,opt,name=probability,proto3" json:"probability,omitempty"`                              // that a matching frame is hit; 0 means 1
+	Probability    float64  `protobuf:"fixed64,11,opt,name=probability,proto3" json:"probability,omitempty"`                              // that a matching frame is hit, or a request of disk-error; 0 means 1
 	Count          uint64   `protobuf:"varint,12,opt,name=count,proto3" json:"count,omitempty"`                                           // at most so many frames are hit on each link; flip: the number of bits; 0: no limit, or one bit
 	Skip           uint64   `protobuf:"varint,13,opt,name=skip,proto3" json:"skip,omitempty"`                                             // so many matching frames pass on each link before the first is hit
 	DelayUs        uint64   `protobuf:"varint,14,opt,name=delay_us,json=delayUs,proto3" json:"delay_us,omitempty"`                        // delay; reorder: longest wait for a frame that can overtake
 	JitterUs       uint64   `protobuf:"varint,15,opt,name=jitter_us,json=jitterUs,proto3" json:"jitter_us,omitempty"`                     // delay: at most so much is added at random
 	BytesPerSecond uint64   `protobuf:"varint,16,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"` // bandwidth, for each link; disk-slow
 	// In a guest:
-	Speed   float64      `protobuf:"fixed64,17,opt,name=speed,proto3" json:"speed,omitempty"`                   // slow: the share of the time in which the guest runs
-	StepMs  int64        `protobuf:"varint,18,opt,name=step_ms,json=stepMs,proto3" json:"step_ms,omitempty"`    // clock: added to the guest's clock
-	Memory  *MemoryRange `protobuf:"bytes,19,opt,name=memory,proto3" json:"memory,omitempty"`                   // flip: where; absent: anywhere
-	AfterMs uint64       `protobuf:"varint,20,opt,name=after_ms,json=afterMs,proto3" json:"after_ms,omitempty"` // power-cut: writes are watched for so long before the power fails; part of for_ms
-	Torn    bool         `protobuf:"varint,21,opt,name=torn,proto3" json:"torn,omitempty"`                      // power-cut: some sectors of unflushed writes survive
+	Speed      float64      `protobuf:"fixed64,17,opt,name=speed,proto3" json:"speed,omitempty"`                            // slow: the share of the time in which the guest runs
+	StepMs     int64        `protobuf:"varint,18,opt,name=step_ms,json=stepMs,proto3" json:"step_ms,omitempty"`             // clock: added to the guest's clock
+	Memory     *MemoryRange `protobuf:"bytes,19,opt,name=memory,proto3" json:"memory,omitempty"`                            // flip: where; absent: anywhere
+	AfterMs    uint64       `protobuf:"varint,20,opt,name=after_ms,json=afterMs,proto3" json:"after_ms,omitempty"`          // power-cut: writes are watched for so long before the power fails; part of for_ms
+	Torn       bool         `protobuf:"varint,21,opt,name=torn,proto3" json:"torn,omitempty"`                               // power-cut: some sectors of unflushed writes survive
+	Tear       string       `protobuf:"bytes,25,opt,name=tear,proto3" json:"tear,omitempty"`                                // power-cut: what survives of the unflushed writes: prefix, writes, sectors or any; empty: nothing
+	KeepWrites bool         `protobuf:"varint,26,opt,name=keep_writes,json=keepWrites,proto3" json:"keep_writes,omitempty"` // power-cut: while the guest is down, its clock stands still, and lose-writes can strike it
+	Writes     string       `protobuf:"bytes,27,opt,name=writes,proto3" json:"writes,omitempty"`                            // lose-writes: the numbers of Injection.unflushed, from 1, such as "2,5-9"; or "none"
 	// On a disk:
 	Disk          string `protobuf:"bytes,22,opt,name=disk,proto3" json:"disk,omitempty"`  // empty: all disks that can be written
 	Io            string `protobuf:"bytes,23,opt,name=io,proto3" json:"io,omitempty"`      // read, write or flush; empty: all
@@ -4968,7 +5059,7 @@ type Fault struct {
 
 func (x *Fault) Reset() {
 	*x = Fault{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4980,7 +5071,7 @@ func (x *Fault) String() string {
 func (*Fault) ProtoMessage() {}
 
 func (x *Fault) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4993,7 +5084,7 @@ func (x *Fault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fault.ProtoReflect.Descriptor instead.
 func (*Fault) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Fault) GetKind() string {
@@ -5143,6 +5234,27 @@ func (x *Fault) GetTorn() bool {
 	return false
 }
 
+func (x *Fault) GetTear() string {
+	if x != nil {
+		return x.Tear
+	}
+	return ""
+}
+
+func (x *Fault) GetKeepWrites() bool {
+	if x != nil {
+		return x.KeepWrites
+	}
+	return false
+}
+
+func (x *Fault) GetWrites() string {
+	if x != nil {
+		return x.Writes
+	}
+	return ""
+}
+
 func (x *Fault) GetDisk() string {
 	if x != nil {
 		return x.Disk
@@ -5175,7 +5287,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5187,7 +5299,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5200,7 +5312,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Link) GetFrom() string {
@@ -5219,24 +5331,29 @@ func (x *Link) GetTo() string {
 
 // Injection is a fault that has been injected.
 type Injection struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // unique in its cluster
-	Cluster       string                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	Fault         *Fault                 `protobuf:"bytes,3,opt,name=fault,proto3" json:"fault,omitempty"`
-	Links         []*Link                `protobuf:"bytes,4,rep,name=links,proto3" json:"links,omitempty"`                                   // partition: what is cut
-	BegunUnixNs   int64                  `protobuf:"varint,5,opt,name=begun_unix_ns,json=begunUnixNs,proto3" json:"begun_unix_ns,omitempty"` // by the coordinator's clock
-	Active        bool                   `protobuf:"varint,6,opt,name=active,proto3" json:"active,omitempty"`
-	Hits          uint64                 `protobuf:"varint,7,opt,name=hits,proto3" json:"hits,omitempty"`       // frames, requests, bits or guests that it has struck
-	By            string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`            // as in Operation
-	Details       []string               `protobuf:"bytes,9,rep,name=details,proto3" json:"details,omitempty"`  // what it did, such as the addresses of flipped bits
-	Unknown       []string               `protobuf:"bytes,10,rep,name=unknown,proto3" json:"unknown,omitempty"` // nodes whose hits are missing, each with the reason
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Id          string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // unique in its cluster
+	Cluster     string                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Fault       *Fault                 `protobuf:"bytes,3,opt,name=fault,proto3" json:"fault,omitempty"`
+	Links       []*Link                `protobuf:"bytes,4,rep,name=links,proto3" json:"links,omitempty"`                                   // partition: what is cut
+	BegunUnixNs int64                  `protobuf:"varint,5,opt,name=begun_unix_ns,json=begunUnixNs,proto3" json:"begun_unix_ns,omitempty"` // by the coordinator's clock
+	Active      bool                   `protobuf:"varint,6,opt,name=active,proto3" json:"active,omitempty"`
+	Hits        uint64                 `protobuf:"varint,7,opt,name=hits,proto3" json:"hits,omitempty"`       // frames, requests, bits or guests that it has struck
+	By          string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`            // as in Operation
+	Details     []string               `protobuf:"bytes,9,rep,name=details,proto3" json:"details,omitempty"`  // what it did, such as the addresses of flipped bits
+	Unknown     []string               `protobuf:"bytes,10,rep,name=unknown,proto3" json:"unknown,omitempty"` // nodes whose hits are missing, each with the reason
+	// guest_hits has the hits by guest. A frame counts for both ends of its link. Older agents report none.
+	GuestHits     map[string]uint64 `protobuf:"bytes,11,rep,name=guest_hits,json=guestHits,proto3" json:"guest_hits,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Failures      []string          `protobuf:"bytes,12,rep,name=failures,proto3" json:"failures,omitempty"`                        // why it has not done all that it should, whatever its hits
+	LostWrites    uint64            `protobuf:"varint,13,opt,name=lost_writes,json=lostWrites,proto3" json:"lost_writes,omitempty"` // power-cut, lose-writes: unflushed writes that are lost, at least in part
+	Unflushed     []*DiskWrite      `protobuf:"bytes,14,rep,name=unflushed,proto3" json:"unflushed,omitempty"`                      // power-cut with keep_writes; those of one guest and disk are oldest first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Injection) Reset() {
 	*x = Injection{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5248,7 +5365,7 @@ func (x *Injection) String() string {
 func (*Injection) ProtoMessage() {}
 
 func (x *Injection) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5261,7 +5378,7 @@ func (x *Injection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Injection.ProtoReflect.Descriptor instead.
 func (*Injection) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Injection) GetId() string {
@@ -5334,6 +5451,103 @@ func (x *Injection) GetUnknown() []string {
 	return nil
 }
 
+func (x *Injection) GetGuestHits() map[string]uint64 {
+	if x != nil {
+		return x.GuestHits
+	}
+	return nil
+}
+
+func (x *Injection) GetFailures() []string {
+	if x != nil {
+		return x.Failures
+	}
+	return nil
+}
+
+func (x *Injection) GetLostWrites() uint64 {
+	if x != nil {
+		return x.LostWrites
+	}
+	return 0
+}
+
+func (x *Injection) GetUnflushed() []*DiskWrite {
+	if x != nil {
+		return x.Unflushed
+	}
+	return nil
+}
+
+// DiskWrite is a write of a guest to one of its disks.
+type DiskWrite struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Guest         string                 `protobuf:"bytes,1,opt,name=guest,proto3" json:"guest,omitempty"`
+	Disk          string                 `protobuf:"bytes,2,opt,name=disk,proto3" json:"disk,omitempty"`
+	OffsetBytes   uint64                 `protobuf:"varint,3,opt,name=offset_bytes,json=offsetBytes,proto3" json:"offset_bytes,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiskWrite) Reset() {
+	*x = DiskWrite{}
+	mi := &file_fermata_proto_msgTypes[75]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiskWrite) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiskWrite) ProtoMessage() {}
+
+func (x *DiskWrite) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[75]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiskWrite.ProtoReflect.Descriptor instead.
+func (*DiskWrite) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{75}
+}
+
+func (x *DiskWrite) GetGuest() string {
+	if x != nil {
+		return x.Guest
+	}
+	return ""
+}
+
+func (x *DiskWrite) GetDisk() string {
+	if x != nil {
+		return x.Disk
+	}
+	return ""
+}
+
+func (x *DiskWrite) GetOffsetBytes() uint64 {
+	if x != nil {
+		return x.OffsetBytes
+	}
+	return 0
+}
+
+func (x *DiskWrite) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 type InjectRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
@@ -5346,7 +5560,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5358,7 +5572,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5371,7 +5585,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *InjectRequest) GetCluster() string {
@@ -5411,7 +5625,7 @@ type ListInjectionsRequest struct {
 
 func (x *ListInjectionsRequest) Reset() {
 	*x = ListInjectionsRequest{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5423,7 +5637,7 @@ func (x *ListInjectionsRequest) String() string {
 func (*ListInjectionsRequest) ProtoMessage() {}
 
 func (x *ListInjectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5436,7 +5650,7 @@ func (x *ListInjectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInjectionsRequest.ProtoReflect.Descriptor instead.
 func (*ListInjectionsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListInjectionsRequest) GetCluster() string {
@@ -5456,7 +5670,7 @@ type ClearInjectionsRequest struct {
 
 func (x *ClearInjectionsRequest) Reset() {
 	*x = ClearInjectionsRequest{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5468,7 +5682,7 @@ func (x *ClearInjectionsRequest) String() string {
 func (*ClearInjectionsRequest) ProtoMessage() {}
 
 func (x *ClearInjectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5481,7 +5695,7 @@ func (x *ClearInjectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearInjectionsRequest.ProtoReflect.Descriptor instead.
 func (*ClearInjectionsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ClearInjectionsRequest) GetCluster() string {
@@ -5508,7 +5722,7 @@ type Injections struct {
 
 func (x *Injections) Reset() {
 	*x = Injections{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5520,7 +5734,7 @@ func (x *Injections) String() string {
 func (*Injections) ProtoMessage() {}
 
 func (x *Injections) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5533,7 +5747,7 @@ func (x *Injections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Injections.ProtoReflect.Descriptor instead.
 func (*Injections) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Injections) GetInjections() []*Injection {
@@ -5554,13 +5768,14 @@ type TraceRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	Network       string                 `protobuf:"bytes,2,opt,name=network,proto3" json:"network,omitempty"`
+	Struck        bool                   `protobuf:"varint,3,opt,name=struck,proto3" json:"struck,omitempty"` // also report each frame that an injected fault strikes; see TracedFrame.struck
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TraceRequest) Reset() {
 	*x = TraceRequest{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5572,7 +5787,7 @@ func (x *TraceRequest) String() string {
 func (*TraceRequest) ProtoMessage() {}
 
 func (x *TraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5585,7 +5800,7 @@ func (x *TraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
 func (*TraceRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *TraceRequest) GetCluster() string {
@@ -5602,6 +5817,13 @@ func (x *TraceRequest) GetNetwork() string {
 	return ""
 }
 
+func (x *TraceRequest) GetStruck() bool {
+	if x != nil {
+		return x.Struck
+	}
+	return false
+}
+
 type TraceChunk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Frames        []*TracedFrame         `protobuf:"bytes,1,rep,name=frames,proto3" json:"frames,omitempty"` // at most 256
@@ -5613,7 +5835,7 @@ type TraceChunk struct {
 
 func (x *TraceChunk) Reset() {
 	*x = TraceChunk{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5625,7 +5847,7 @@ func (x *TraceChunk) String() string {
 func (*TraceChunk) ProtoMessage() {}
 
 func (x *TraceChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5638,7 +5860,7 @@ func (x *TraceChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceChunk.ProtoReflect.Descriptor instead.
 func (*TraceChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *TraceChunk) GetFrames() []*TracedFrame {
@@ -5663,21 +5885,23 @@ func (x *TraceChunk) GetLost() uint64 {
 }
 
 type TracedFrame struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	UnixNs        int64                  `protobuf:"varint,1,opt,name=unix_ns,json=unixNs,proto3" json:"unix_ns,omitempty"` // time, by the clock of the node
-	Guest         string                 `protobuf:"bytes,2,opt,name=guest,proto3" json:"guest,omitempty"`                  // sender
-	Nic           string                 `protobuf:"bytes,3,opt,name=nic,proto3" json:"nic,omitempty"`
-	Mac           []byte                 `protobuf:"bytes,4,opt,name=mac,proto3" json:"mac,omitempty"`      // configured address of the NIC
-	Epoch         uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"` // colour of the frame, or the epoch that begins with a point
-	Data          []byte                 `protobuf:"bytes,6,opt,name=data,proto3" json:"data,omitempty"`    // empty for a point
-	Point         bool                   `protobuf:"varint,7,opt,name=point,proto3" json:"point,omitempty"` // this is not a frame, but the moment at which the guest passed its point
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	UnixNs int64                  `protobuf:"varint,1,opt,name=unix_ns,json=unixNs,proto3" json:"unix_ns,omitempty"` // time, by the clock of the node
+	Guest  string                 `protobuf:"bytes,2,opt,name=guest,proto3" json:"guest,omitempty"`                  // sender
+	Nic    string                 `protobuf:"bytes,3,opt,name=nic,proto3" json:"nic,omitempty"`
+	Mac    []byte                 `protobuf:"bytes,4,opt,name=mac,proto3" json:"mac,omitempty"`      // configured address of the NIC
+	Epoch  uint64                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"` // colour of the frame, or the epoch that begins with a point
+	Data   []byte                 `protobuf:"bytes,6,opt,name=data,proto3" json:"data,omitempty"`    // empty for a point
+	Point  bool                   `protobuf:"varint,7,opt,name=point,proto3" json:"point,omitempty"` // this is not a frame, but the moment at which the guest passed its point
+	// struck says what an injected fault does to a frame that was reported before. guest, nic and mac are the receiver's.
+	Struck        string `protobuf:"bytes,8,opt,name=struck,proto3" json:"struck,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TracedFrame) Reset() {
 	*x = TracedFrame{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5689,7 +5913,7 @@ func (x *TracedFrame) String() string {
 func (*TracedFrame) ProtoMessage() {}
 
 func (x *TracedFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5702,7 +5926,7 @@ func (x *TracedFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedFrame.ProtoReflect.Descriptor instead.
 func (*TracedFrame) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *TracedFrame) GetUnixNs() int64 {
@@ -5754,6 +5978,13 @@ func (x *TracedFrame) GetPoint() bool {
 	return false
 }
 
+func (x *TracedFrame) GetStruck() string {
+	if x != nil {
+		return x.Struck
+	}
+	return ""
+}
+
 // Event is a progress report of a long operation, or its result.
 type Event struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -5779,7 +6010,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5791,7 +6022,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5804,7 +6035,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{80}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Event) GetStep() string {
@@ -5960,7 +6191,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5972,7 +6203,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5985,7 +6216,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{81}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Cluster) GetName() string {
@@ -6126,7 +6357,7 @@ type GuestStatus struct {
 
 func (x *GuestStatus) Reset() {
 	*x = GuestStatus{}
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6138,7 +6369,7 @@ func (x *GuestStatus) String() string {
 func (*GuestStatus) ProtoMessage() {}
 
 func (x *GuestStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6151,7 +6382,7 @@ func (x *GuestStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestStatus.ProtoReflect.Descriptor instead.
 func (*GuestStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{82}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *GuestStatus) GetName() string {
@@ -6292,7 +6523,7 @@ type GuestResets struct {
 
 func (x *GuestResets) Reset() {
 	*x = GuestResets{}
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6304,7 +6535,7 @@ func (x *GuestResets) String() string {
 func (*GuestResets) ProtoMessage() {}
 
 func (x *GuestResets) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6317,7 +6548,7 @@ func (x *GuestResets) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestResets.ProtoReflect.Descriptor instead.
 func (*GuestResets) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{83}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *GuestResets) GetCount() uint64 {
@@ -6363,7 +6594,7 @@ type NICStatus struct {
 
 func (x *NICStatus) Reset() {
 	*x = NICStatus{}
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6375,7 +6606,7 @@ func (x *NICStatus) String() string {
 func (*NICStatus) ProtoMessage() {}
 
 func (x *NICStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6388,7 +6619,7 @@ func (x *NICStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICStatus.ProtoReflect.Descriptor instead.
 func (*NICStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{84}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *NICStatus) GetName() string {
@@ -6541,7 +6772,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6553,7 +6784,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6566,7 +6797,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{85}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -6866,7 +7097,7 @@ type GuestReport struct {
 
 func (x *GuestReport) Reset() {
 	*x = GuestReport{}
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6878,7 +7109,7 @@ func (x *GuestReport) String() string {
 func (*GuestReport) ProtoMessage() {}
 
 func (x *GuestReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6891,7 +7122,7 @@ func (x *GuestReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReport.ProtoReflect.Descriptor instead.
 func (*GuestReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{86}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *GuestReport) GetName() string {
@@ -7224,7 +7455,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7236,7 +7467,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7249,7 +7480,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{87}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *DiskReport) GetName() string {
@@ -7323,7 +7554,7 @@ type RestartReport struct {
 
 func (x *RestartReport) Reset() {
 	*x = RestartReport{}
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7335,7 +7566,7 @@ func (x *RestartReport) String() string {
 func (*RestartReport) ProtoMessage() {}
 
 func (x *RestartReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7348,7 +7579,7 @@ func (x *RestartReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartReport.ProtoReflect.Descriptor instead.
 func (*RestartReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{88}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *RestartReport) GetCheckpointId() string {
@@ -7483,7 +7714,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7495,7 +7726,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7508,7 +7739,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{89}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Assignment) GetGuest() string {
@@ -7562,7 +7793,7 @@ type VerifyReport struct {
 
 func (x *VerifyReport) Reset() {
 	*x = VerifyReport{}
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7574,7 +7805,7 @@ func (x *VerifyReport) String() string {
 func (*VerifyReport) ProtoMessage() {}
 
 func (x *VerifyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7587,7 +7818,7 @@ func (x *VerifyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyReport.ProtoReflect.Descriptor instead.
 func (*VerifyReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{90}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *VerifyReport) GetCheckpointId() string {
@@ -7643,7 +7874,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7655,7 +7886,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7668,7 +7899,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{91}
+	return file_fermata_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Damage) GetObject() string {
@@ -7732,7 +7963,7 @@ type NodeInfo struct {
 
 func (x *NodeInfo) Reset() {
 	*x = NodeInfo{}
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7744,7 +7975,7 @@ func (x *NodeInfo) String() string {
 func (*NodeInfo) ProtoMessage() {}
 
 func (x *NodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7757,7 +7988,7 @@ func (x *NodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInfo.ProtoReflect.Descriptor instead.
 func (*NodeInfo) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{92}
+	return file_fermata_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *NodeInfo) GetName() string {
@@ -7983,7 +8214,7 @@ type QEMUSupport struct {
 
 func (x *QEMUSupport) Reset() {
 	*x = QEMUSupport{}
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7995,7 +8226,7 @@ func (x *QEMUSupport) String() string {
 func (*QEMUSupport) ProtoMessage() {}
 
 func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8008,7 +8239,7 @@ func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QEMUSupport.ProtoReflect.Descriptor instead.
 func (*QEMUSupport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{93}
+	return file_fermata_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *QEMUSupport) GetMachineTypes() []string {
@@ -8053,7 +8284,7 @@ type Processor struct {
 
 func (x *Processor) Reset() {
 	*x = Processor{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8065,7 +8296,7 @@ func (x *Processor) String() string {
 func (*Processor) ProtoMessage() {}
 
 func (x *Processor) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8078,7 +8309,7 @@ func (x *Processor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Processor.ProtoReflect.Descriptor instead.
 func (*Processor) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Processor) GetAccel() string {
@@ -8128,7 +8359,7 @@ type ProcessorModel struct {
 
 func (x *ProcessorModel) Reset() {
 	*x = ProcessorModel{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8140,7 +8371,7 @@ func (x *ProcessorModel) String() string {
 func (*ProcessorModel) ProtoMessage() {}
 
 func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8153,7 +8384,7 @@ func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessorModel.ProtoReflect.Descriptor instead.
 func (*ProcessorModel) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ProcessorModel) GetName() string {
@@ -8190,7 +8421,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8202,7 +8433,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8215,7 +8446,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -8262,7 +8493,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8274,7 +8505,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8287,7 +8518,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Gateway) GetNetwork() string {
@@ -8351,7 +8582,7 @@ type GatewayHost struct {
 
 func (x *GatewayHost) Reset() {
 	*x = GatewayHost{}
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8363,7 +8594,7 @@ func (x *GatewayHost) String() string {
 func (*GatewayHost) ProtoMessage() {}
 
 func (x *GatewayHost) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8376,7 +8607,7 @@ func (x *GatewayHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHost.ProtoReflect.Descriptor instead.
 func (*GatewayHost) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{98}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *GatewayHost) GetGuest() string {
@@ -8412,7 +8643,7 @@ type GatewayForward struct {
 
 func (x *GatewayForward) Reset() {
 	*x = GatewayForward{}
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8424,7 +8655,7 @@ func (x *GatewayForward) String() string {
 func (*GatewayForward) ProtoMessage() {}
 
 func (x *GatewayForward) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8437,7 +8668,7 @@ func (x *GatewayForward) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayForward.ProtoReflect.Descriptor instead.
 func (*GatewayForward) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{99}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *GatewayForward) GetGuest() string {
@@ -8477,7 +8708,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8489,7 +8720,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8502,7 +8733,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{100}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -8571,7 +8802,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8583,7 +8814,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8596,7 +8827,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{101}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *LeaveRequest) GetNode() string {
@@ -8622,7 +8853,7 @@ type ReturnRequest struct {
 
 func (x *ReturnRequest) Reset() {
 	*x = ReturnRequest{}
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8634,7 +8865,7 @@ func (x *ReturnRequest) String() string {
 func (*ReturnRequest) ProtoMessage() {}
 
 func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8647,7 +8878,7 @@ func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnRequest.ProtoReflect.Descriptor instead.
 func (*ReturnRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{102}
+	return file_fermata_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ReturnRequest) GetNode() string {
@@ -8666,7 +8897,7 @@ type ReturnReply struct {
 
 func (x *ReturnReply) Reset() {
 	*x = ReturnReply{}
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8678,7 +8909,7 @@ func (x *ReturnReply) String() string {
 func (*ReturnReply) ProtoMessage() {}
 
 func (x *ReturnReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8691,7 +8922,7 @@ func (x *ReturnReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnReply.ProtoReflect.Descriptor instead.
 func (*ReturnReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{103}
+	return file_fermata_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ReturnReply) GetCordon() string {
@@ -8714,7 +8945,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8726,7 +8957,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8739,7 +8970,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{104}
+	return file_fermata_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -8780,7 +9011,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8792,7 +9023,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8805,7 +9036,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{105}
+	return file_fermata_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -8856,7 +9087,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8868,7 +9099,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8881,7 +9112,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{106}
+	return file_fermata_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -8919,7 +9150,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8931,7 +9162,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8944,7 +9175,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{107}
+	return file_fermata_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -8970,7 +9201,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8982,7 +9213,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8995,7 +9226,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{108}
+	return file_fermata_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *DescribeRequest) GetRoundOf() string {
@@ -9024,7 +9255,7 @@ type BeginFaultRequest struct {
 
 func (x *BeginFaultRequest) Reset() {
 	*x = BeginFaultRequest{}
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9036,7 +9267,7 @@ func (x *BeginFaultRequest) String() string {
 func (*BeginFaultRequest) ProtoMessage() {}
 
 func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9049,7 +9280,7 @@ func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginFaultRequest.ProtoReflect.Descriptor instead.
 func (*BeginFaultRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{109}
+	return file_fermata_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *BeginFaultRequest) GetFence() *Fence {
@@ -9127,7 +9358,7 @@ type GuestCard struct {
 
 func (x *GuestCard) Reset() {
 	*x = GuestCard{}
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9139,7 +9370,7 @@ func (x *GuestCard) String() string {
 func (*GuestCard) ProtoMessage() {}
 
 func (x *GuestCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9152,7 +9383,7 @@ func (x *GuestCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestCard.ProtoReflect.Descriptor instead.
 func (*GuestCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{110}
+	return file_fermata_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *GuestCard) GetGuest() string {
@@ -9178,19 +9409,24 @@ func (x *GuestCard) GetMac() []byte {
 
 // FaultState is one node's part of an Injection.
 type FaultState struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Active        bool                   `protobuf:"varint,2,opt,name=active,proto3" json:"active,omitempty"`
-	Hits          uint64                 `protobuf:"varint,3,opt,name=hits,proto3" json:"hits,omitempty"`
-	Details       []string               `protobuf:"bytes,4,rep,name=details,proto3" json:"details,omitempty"`
-	Whole         *Injection             `protobuf:"bytes,5,opt,name=whole,proto3" json:"whole,omitempty"` // as in BeginFaultRequest, so that any coordinator can list the faults
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Active  bool                   `protobuf:"varint,2,opt,name=active,proto3" json:"active,omitempty"`
+	Hits    uint64                 `protobuf:"varint,3,opt,name=hits,proto3" json:"hits,omitempty"`
+	Details []string               `protobuf:"bytes,4,rep,name=details,proto3" json:"details,omitempty"`
+	Whole   *Injection             `protobuf:"bytes,5,opt,name=whole,proto3" json:"whole,omitempty"` // as in BeginFaultRequest, so that any coordinator can list the faults
+	// As in Injection:
+	GuestHits     map[string]uint64 `protobuf:"bytes,6,rep,name=guest_hits,json=guestHits,proto3" json:"guest_hits,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Failures      []string          `protobuf:"bytes,7,rep,name=failures,proto3" json:"failures,omitempty"`
+	LostWrites    uint64            `protobuf:"varint,8,opt,name=lost_writes,json=lostWrites,proto3" json:"lost_writes,omitempty"`
+	Unflushed     []*DiskWrite      `protobuf:"bytes,9,rep,name=unflushed,proto3" json:"unflushed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FaultState) Reset() {
 	*x = FaultState{}
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9202,7 +9438,7 @@ func (x *FaultState) String() string {
 func (*FaultState) ProtoMessage() {}
 
 func (x *FaultState) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9215,7 +9451,7 @@ func (x *FaultState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FaultState.ProtoReflect.Descriptor instead.
 func (*FaultState) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{111}
+	return file_fermata_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *FaultState) GetId() string {
@@ -9253,6 +9489,34 @@ func (x *FaultState) GetWhole() *Injection {
 	return nil
 }
 
+func (x *FaultState) GetGuestHits() map[string]uint64 {
+	if x != nil {
+		return x.GuestHits
+	}
+	return nil
+}
+
+func (x *FaultState) GetFailures() []string {
+	if x != nil {
+		return x.Failures
+	}
+	return nil
+}
+
+func (x *FaultState) GetLostWrites() uint64 {
+	if x != nil {
+		return x.LostWrites
+	}
+	return 0
+}
+
+func (x *FaultState) GetUnflushed() []*DiskWrite {
+	if x != nil {
+		return x.Unflushed
+	}
+	return nil
+}
+
 type ReadFaultsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Fence         *Fence                 `protobuf:"bytes,1,opt,name=fence,proto3" json:"fence,omitempty"`
@@ -9264,7 +9528,7 @@ type ReadFaultsRequest struct {
 
 func (x *ReadFaultsRequest) Reset() {
 	*x = ReadFaultsRequest{}
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9276,7 +9540,7 @@ func (x *ReadFaultsRequest) String() string {
 func (*ReadFaultsRequest) ProtoMessage() {}
 
 func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9289,7 +9553,7 @@ func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFaultsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{112}
+	return file_fermata_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ReadFaultsRequest) GetFence() *Fence {
@@ -9322,7 +9586,7 @@ type ReadFaultsReply struct {
 
 func (x *ReadFaultsReply) Reset() {
 	*x = ReadFaultsReply{}
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9334,7 +9598,7 @@ func (x *ReadFaultsReply) String() string {
 func (*ReadFaultsReply) ProtoMessage() {}
 
 func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9347,7 +9611,7 @@ func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsReply.ProtoReflect.Descriptor instead.
 func (*ReadFaultsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{113}
+	return file_fermata_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ReadFaultsReply) GetFaults() []*FaultState {
@@ -9397,7 +9661,7 @@ type GuestSpec struct {
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9409,7 +9673,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9422,7 +9686,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{114}
+	return file_fermata_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -9627,7 +9891,7 @@ type CloudInit struct {
 
 func (x *CloudInit) Reset() {
 	*x = CloudInit{}
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9639,7 +9903,7 @@ func (x *CloudInit) String() string {
 func (*CloudInit) ProtoMessage() {}
 
 func (x *CloudInit) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9652,7 +9916,7 @@ func (x *CloudInit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloudInit.ProtoReflect.Descriptor instead.
 func (*CloudInit) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{115}
+	return file_fermata_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *CloudInit) GetUser() string {
@@ -9696,7 +9960,7 @@ type Topology struct {
 
 func (x *Topology) Reset() {
 	*x = Topology{}
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9708,7 +9972,7 @@ func (x *Topology) String() string {
 func (*Topology) ProtoMessage() {}
 
 func (x *Topology) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9721,7 +9985,7 @@ func (x *Topology) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topology.ProtoReflect.Descriptor instead.
 func (*Topology) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{116}
+	return file_fermata_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *Topology) GetSockets() uint32 {
@@ -9764,7 +10028,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9776,7 +10040,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9789,7 +10053,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{117}
+	return file_fermata_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *User) GetUid() uint32 {
@@ -9827,7 +10091,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9839,7 +10103,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9852,7 +10116,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{118}
+	return file_fermata_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -9901,7 +10165,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9913,7 +10177,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9926,7 +10190,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{119}
+	return file_fermata_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -9978,7 +10242,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9990,7 +10254,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10003,7 +10267,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{120}
+	return file_fermata_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -10112,7 +10376,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10124,7 +10388,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10137,7 +10401,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{121}
+	return file_fermata_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *NICSpec) GetName() string {
@@ -10189,7 +10453,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10201,7 +10465,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10214,7 +10478,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{122}
+	return file_fermata_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *Peer) GetNode() string {
@@ -10249,7 +10513,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10261,7 +10525,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10274,7 +10538,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{123}
+	return file_fermata_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -10321,7 +10585,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10333,7 +10597,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10346,7 +10610,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{124}
+	return file_fermata_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -10476,7 +10740,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10488,7 +10752,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10501,7 +10765,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{125}
+	return file_fermata_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -10536,7 +10800,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10548,7 +10812,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10561,7 +10825,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{126}
+	return file_fermata_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -10605,7 +10869,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10617,7 +10881,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10630,7 +10894,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{127}
+	return file_fermata_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -10716,7 +10980,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10728,7 +10992,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10741,7 +11005,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{128}
+	return file_fermata_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -10775,7 +11039,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10787,7 +11051,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10800,7 +11064,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{129}
+	return file_fermata_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -10826,7 +11090,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10838,7 +11102,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10851,7 +11115,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{130}
+	return file_fermata_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -10871,7 +11135,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10883,7 +11147,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10896,7 +11160,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{131}
+	return file_fermata_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -10922,7 +11186,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10934,7 +11198,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10947,7 +11211,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{132}
+	return file_fermata_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -10967,7 +11231,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10979,7 +11243,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10992,7 +11256,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{133}
+	return file_fermata_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -11017,7 +11281,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11029,7 +11293,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11042,7 +11306,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{134}
+	return file_fermata_proto_rawDescGZIP(), []int{137}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -11057,7 +11321,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11069,7 +11333,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11082,7 +11346,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{135}
+	return file_fermata_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -11134,7 +11398,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11146,7 +11410,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11159,7 +11423,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{136}
+	return file_fermata_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -11278,7 +11542,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11290,7 +11554,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11303,7 +11567,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{137}
+	return file_fermata_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *PrepareRoundReply) GetPreparing() bool {
@@ -11340,7 +11604,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11352,7 +11616,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11365,7 +11629,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{138}
+	return file_fermata_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -11397,7 +11661,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11409,7 +11673,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11422,7 +11686,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{139}
+	return file_fermata_proto_rawDescGZIP(), []int{142}
 }
 
 type PersistRoundRequest struct {
@@ -11434,7 +11698,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11446,7 +11710,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11459,7 +11723,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{140}
+	return file_fermata_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -11480,7 +11744,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11492,7 +11756,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11505,7 +11769,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{141}
+	return file_fermata_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -11547,7 +11811,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11559,7 +11823,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11572,7 +11836,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{142}
+	return file_fermata_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -11662,7 +11926,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11674,7 +11938,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11687,7 +11951,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{143}
+	return file_fermata_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -11767,7 +12031,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11779,7 +12043,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11792,7 +12056,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{144}
+	return file_fermata_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -11845,7 +12109,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11857,7 +12121,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11870,7 +12134,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{145}
+	return file_fermata_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -11925,7 +12189,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11937,7 +12201,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11950,7 +12214,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{146}
+	return file_fermata_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -11975,7 +12239,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11987,7 +12251,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12000,7 +12264,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{147}
+	return file_fermata_proto_rawDescGZIP(), []int{150}
 }
 
 type StayRoundRequest struct {
@@ -12013,7 +12277,7 @@ type StayRoundRequest struct {
 
 func (x *StayRoundRequest) Reset() {
 	*x = StayRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12025,7 +12289,7 @@ func (x *StayRoundRequest) String() string {
 func (*StayRoundRequest) ProtoMessage() {}
 
 func (x *StayRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12038,7 +12302,7 @@ func (x *StayRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StayRoundRequest.ProtoReflect.Descriptor instead.
 func (*StayRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{148}
+	return file_fermata_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *StayRoundRequest) GetRound() *Round {
@@ -12066,7 +12330,7 @@ type StayRoundReply struct {
 
 func (x *StayRoundReply) Reset() {
 	*x = StayRoundReply{}
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12078,7 +12342,7 @@ func (x *StayRoundReply) String() string {
 func (*StayRoundReply) ProtoMessage() {}
 
 func (x *StayRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12091,7 +12355,7 @@ func (x *StayRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StayRoundReply.ProtoReflect.Descriptor instead.
 func (*StayRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{149}
+	return file_fermata_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *StayRoundReply) GetPaused() bool {
@@ -12117,7 +12381,7 @@ type DrainCheckpointRequest struct {
 
 func (x *DrainCheckpointRequest) Reset() {
 	*x = DrainCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12129,7 +12393,7 @@ func (x *DrainCheckpointRequest) String() string {
 func (*DrainCheckpointRequest) ProtoMessage() {}
 
 func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12142,7 +12406,7 @@ func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DrainCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{150}
+	return file_fermata_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *DrainCheckpointRequest) GetCluster() string {
@@ -12170,7 +12434,7 @@ type TierStatus struct {
 
 func (x *TierStatus) Reset() {
 	*x = TierStatus{}
-	mi := &file_fermata_proto_msgTypes[151]
+	mi := &file_fermata_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12182,7 +12446,7 @@ func (x *TierStatus) String() string {
 func (*TierStatus) ProtoMessage() {}
 
 func (x *TierStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[151]
+	mi := &file_fermata_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12195,7 +12459,7 @@ func (x *TierStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStatus.ProtoReflect.Descriptor instead.
 func (*TierStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{151}
+	return file_fermata_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *TierStatus) GetNewestId() string {
@@ -12276,7 +12540,7 @@ type NodeTier struct {
 
 func (x *NodeTier) Reset() {
 	*x = NodeTier{}
-	mi := &file_fermata_proto_msgTypes[152]
+	mi := &file_fermata_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12288,7 +12552,7 @@ func (x *NodeTier) String() string {
 func (*NodeTier) ProtoMessage() {}
 
 func (x *NodeTier) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[152]
+	mi := &file_fermata_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12301,7 +12565,7 @@ func (x *NodeTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTier.ProtoReflect.Descriptor instead.
 func (*NodeTier) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{152}
+	return file_fermata_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *NodeTier) GetDir() string {
@@ -12358,7 +12622,7 @@ type TierKeep struct {
 
 func (x *TierKeep) Reset() {
 	*x = TierKeep{}
-	mi := &file_fermata_proto_msgTypes[153]
+	mi := &file_fermata_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12370,7 +12634,7 @@ func (x *TierKeep) String() string {
 func (*TierKeep) ProtoMessage() {}
 
 func (x *TierKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[153]
+	mi := &file_fermata_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12383,7 +12647,7 @@ func (x *TierKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierKeep.ProtoReflect.Descriptor instead.
 func (*TierKeep) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{153}
+	return file_fermata_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *TierKeep) GetCluster() string {
@@ -12421,7 +12685,7 @@ type TransientRound struct {
 
 func (x *TransientRound) Reset() {
 	*x = TransientRound{}
-	mi := &file_fermata_proto_msgTypes[154]
+	mi := &file_fermata_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12433,7 +12697,7 @@ func (x *TransientRound) String() string {
 func (*TransientRound) ProtoMessage() {}
 
 func (x *TransientRound) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[154]
+	mi := &file_fermata_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12446,7 +12710,7 @@ func (x *TransientRound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientRound.ProtoReflect.Descriptor instead.
 func (*TransientRound) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{154}
+	return file_fermata_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *TransientRound) GetBegunUnixNs() int64 {
@@ -12496,7 +12760,7 @@ type TransientID struct {
 
 func (x *TransientID) Reset() {
 	*x = TransientID{}
-	mi := &file_fermata_proto_msgTypes[155]
+	mi := &file_fermata_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12508,7 +12772,7 @@ func (x *TransientID) String() string {
 func (*TransientID) ProtoMessage() {}
 
 func (x *TransientID) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[155]
+	mi := &file_fermata_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12521,7 +12785,7 @@ func (x *TransientID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientID.ProtoReflect.Descriptor instead.
 func (*TransientID) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{155}
+	return file_fermata_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *TransientID) GetCluster() string {
@@ -12555,7 +12819,7 @@ type TierHolder struct {
 
 func (x *TierHolder) Reset() {
 	*x = TierHolder{}
-	mi := &file_fermata_proto_msgTypes[156]
+	mi := &file_fermata_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12567,7 +12831,7 @@ func (x *TierHolder) String() string {
 func (*TierHolder) ProtoMessage() {}
 
 func (x *TierHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[156]
+	mi := &file_fermata_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12580,7 +12844,7 @@ func (x *TierHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierHolder.ProtoReflect.Descriptor instead.
 func (*TierHolder) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{156}
+	return file_fermata_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *TierHolder) GetNode() string {
@@ -12610,7 +12874,7 @@ type TierPart struct {
 
 func (x *TierPart) Reset() {
 	*x = TierPart{}
-	mi := &file_fermata_proto_msgTypes[157]
+	mi := &file_fermata_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12622,7 +12886,7 @@ func (x *TierPart) String() string {
 func (*TierPart) ProtoMessage() {}
 
 func (x *TierPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[157]
+	mi := &file_fermata_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12635,7 +12899,7 @@ func (x *TierPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPart.ProtoReflect.Descriptor instead.
 func (*TierPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{157}
+	return file_fermata_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *TierPart) GetId() *TransientID {
@@ -12677,7 +12941,7 @@ type TierPack struct {
 
 func (x *TierPack) Reset() {
 	*x = TierPack{}
-	mi := &file_fermata_proto_msgTypes[158]
+	mi := &file_fermata_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12689,7 +12953,7 @@ func (x *TierPack) String() string {
 func (*TierPack) ProtoMessage() {}
 
 func (x *TierPack) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[158]
+	mi := &file_fermata_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12702,7 +12966,7 @@ func (x *TierPack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPack.ProtoReflect.Descriptor instead.
 func (*TierPack) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{158}
+	return file_fermata_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *TierPack) GetId() []byte {
@@ -12735,7 +12999,7 @@ type ListPartsReply struct {
 
 func (x *ListPartsReply) Reset() {
 	*x = ListPartsReply{}
-	mi := &file_fermata_proto_msgTypes[159]
+	mi := &file_fermata_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12747,7 +13011,7 @@ func (x *ListPartsReply) String() string {
 func (*ListPartsReply) ProtoMessage() {}
 
 func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[159]
+	mi := &file_fermata_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12760,7 +13024,7 @@ func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPartsReply.ProtoReflect.Descriptor instead.
 func (*ListPartsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{159}
+	return file_fermata_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *ListPartsReply) GetParts() []*ListedPart {
@@ -12780,7 +13044,7 @@ type ListedPart struct {
 
 func (x *ListedPart) Reset() {
 	*x = ListedPart{}
-	mi := &file_fermata_proto_msgTypes[160]
+	mi := &file_fermata_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12792,7 +13056,7 @@ func (x *ListedPart) String() string {
 func (*ListedPart) ProtoMessage() {}
 
 func (x *ListedPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[160]
+	mi := &file_fermata_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12805,7 +13069,7 @@ func (x *ListedPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedPart.ProtoReflect.Descriptor instead.
 func (*ListedPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{160}
+	return file_fermata_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *ListedPart) GetPart() *TierPart {
@@ -12833,7 +13097,7 @@ type HeldPart struct {
 
 func (x *HeldPart) Reset() {
 	*x = HeldPart{}
-	mi := &file_fermata_proto_msgTypes[161]
+	mi := &file_fermata_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12845,7 +13109,7 @@ func (x *HeldPart) String() string {
 func (*HeldPart) ProtoMessage() {}
 
 func (x *HeldPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[161]
+	mi := &file_fermata_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12858,7 +13122,7 @@ func (x *HeldPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldPart.ProtoReflect.Descriptor instead.
 func (*HeldPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{161}
+	return file_fermata_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *HeldPart) GetPart() *TierPart {
@@ -12884,7 +13148,7 @@ type StagePartsRequest struct {
 
 func (x *StagePartsRequest) Reset() {
 	*x = StagePartsRequest{}
-	mi := &file_fermata_proto_msgTypes[162]
+	mi := &file_fermata_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12896,7 +13160,7 @@ func (x *StagePartsRequest) String() string {
 func (*StagePartsRequest) ProtoMessage() {}
 
 func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[162]
+	mi := &file_fermata_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12909,7 +13173,7 @@ func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StagePartsRequest.ProtoReflect.Descriptor instead.
 func (*StagePartsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{162}
+	return file_fermata_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *StagePartsRequest) GetParts() []*HeldPart {
@@ -12929,7 +13193,7 @@ type DrainPartRequest struct {
 
 func (x *DrainPartRequest) Reset() {
 	*x = DrainPartRequest{}
-	mi := &file_fermata_proto_msgTypes[163]
+	mi := &file_fermata_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12941,7 +13205,7 @@ func (x *DrainPartRequest) String() string {
 func (*DrainPartRequest) ProtoMessage() {}
 
 func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[163]
+	mi := &file_fermata_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12954,7 +13218,7 @@ func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainPartRequest.ProtoReflect.Descriptor instead.
 func (*DrainPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{163}
+	return file_fermata_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *DrainPartRequest) GetPart() *HeldPart {
@@ -12979,7 +13243,7 @@ type TrimTierReply struct {
 
 func (x *TrimTierReply) Reset() {
 	*x = TrimTierReply{}
-	mi := &file_fermata_proto_msgTypes[164]
+	mi := &file_fermata_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12991,7 +13255,7 @@ func (x *TrimTierReply) String() string {
 func (*TrimTierReply) ProtoMessage() {}
 
 func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[164]
+	mi := &file_fermata_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13004,7 +13268,7 @@ func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimTierReply.ProtoReflect.Descriptor instead.
 func (*TrimTierReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{164}
+	return file_fermata_proto_rawDescGZIP(), []int{167}
 }
 
 type KeepPartRequest struct {
@@ -13018,7 +13282,7 @@ type KeepPartRequest struct {
 
 func (x *KeepPartRequest) Reset() {
 	*x = KeepPartRequest{}
-	mi := &file_fermata_proto_msgTypes[165]
+	mi := &file_fermata_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13030,7 +13294,7 @@ func (x *KeepPartRequest) String() string {
 func (*KeepPartRequest) ProtoMessage() {}
 
 func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[165]
+	mi := &file_fermata_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13043,7 +13307,7 @@ func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartRequest.ProtoReflect.Descriptor instead.
 func (*KeepPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{165}
+	return file_fermata_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *KeepPartRequest) GetPart() *TierPart {
@@ -13078,7 +13342,7 @@ type KeepPartReply struct {
 
 func (x *KeepPartReply) Reset() {
 	*x = KeepPartReply{}
-	mi := &file_fermata_proto_msgTypes[166]
+	mi := &file_fermata_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13090,7 +13354,7 @@ func (x *KeepPartReply) String() string {
 func (*KeepPartReply) ProtoMessage() {}
 
 func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[166]
+	mi := &file_fermata_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13103,7 +13367,7 @@ func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartReply.ProtoReflect.Descriptor instead.
 func (*KeepPartReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{166}
+	return file_fermata_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *KeepPartReply) GetMissing() [][]byte {
@@ -13130,7 +13394,7 @@ type PackChunk struct {
 
 func (x *PackChunk) Reset() {
 	*x = PackChunk{}
-	mi := &file_fermata_proto_msgTypes[167]
+	mi := &file_fermata_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13142,7 +13406,7 @@ func (x *PackChunk) String() string {
 func (*PackChunk) ProtoMessage() {}
 
 func (x *PackChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[167]
+	mi := &file_fermata_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13155,7 +13419,7 @@ func (x *PackChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackChunk.ProtoReflect.Descriptor instead.
 func (*PackChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{167}
+	return file_fermata_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *PackChunk) GetPack() []byte {
@@ -13182,7 +13446,7 @@ type LookAheadRequest struct {
 
 func (x *LookAheadRequest) Reset() {
 	*x = LookAheadRequest{}
-	mi := &file_fermata_proto_msgTypes[168]
+	mi := &file_fermata_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13194,7 +13458,7 @@ func (x *LookAheadRequest) String() string {
 func (*LookAheadRequest) ProtoMessage() {}
 
 func (x *LookAheadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[168]
+	mi := &file_fermata_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13207,7 +13471,7 @@ func (x *LookAheadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookAheadRequest.ProtoReflect.Descriptor instead.
 func (*LookAheadRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{168}
+	return file_fermata_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *LookAheadRequest) GetCluster() string {
@@ -13235,7 +13499,7 @@ type StoreAheadRequest struct {
 
 func (x *StoreAheadRequest) Reset() {
 	*x = StoreAheadRequest{}
-	mi := &file_fermata_proto_msgTypes[169]
+	mi := &file_fermata_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13247,7 +13511,7 @@ func (x *StoreAheadRequest) String() string {
 func (*StoreAheadRequest) ProtoMessage() {}
 
 func (x *StoreAheadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[169]
+	mi := &file_fermata_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13260,7 +13524,7 @@ func (x *StoreAheadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreAheadRequest.ProtoReflect.Descriptor instead.
 func (*StoreAheadRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{169}
+	return file_fermata_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *StoreAheadRequest) GetCluster() string {
@@ -13293,7 +13557,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_fermata_proto_msgTypes[170]
+	mi := &file_fermata_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13305,7 +13569,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[170]
+	mi := &file_fermata_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13318,7 +13582,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{170}
+	return file_fermata_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *Backlog) GetBytes() uint64 {
@@ -13398,7 +13662,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\tspec_yaml\x18\x01 \x01(\fR\bspecYaml\"\x15\n" +
 	"\x13ListClustersRequest\"D\n" +
 	"\x11ListClustersReply\x12/\n" +
-	"\bclusters\x18\x01 \x03(\v2\x13.fermata.v1.ClusterR\bclusters\"'\n" +
+	"\bclusters\x18\x01 \x03(\v2\x13.fermata.v1.ClusterR\bclusters\"%\n" +
+	"\x0fGetImageRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\")\n" +
+	"\rGetImageReply\x12\x18\n" +
+	"\acontent\x18\x01 \x01(\tR\acontent\"'\n" +
 	"\x11GetClusterRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\xe7\x01\n" +
 	"\x13StartClusterRequest\x12\x12\n" +
@@ -13661,7 +13929,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x04keys\x18\x01 \x01(\fR\x04keys\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x10\n" +
 	"\x03end\x18\x03 \x01(\bR\x03end\x12\x1b\n" +
-	"\ttakes_end\x18\x04 \x01(\bR\btakesEnd\"\xdc\x04\n" +
+	"\ttakes_end\x18\x04 \x01(\bR\btakesEnd\"\xa9\x05\n" +
 	"\x05Fault\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
 	"\x06guests\x18\x02 \x03(\tR\x06guests\x12\x15\n" +
@@ -13685,12 +13953,16 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06memory\x18\x13 \x01(\v2\x17.fermata.v1.MemoryRangeR\x06memory\x12\x19\n" +
 	"\bafter_ms\x18\x14 \x01(\x04R\aafterMs\x12\x12\n" +
 	"\x04torn\x18\x15 \x01(\bR\x04torn\x12\x12\n" +
+	"\x04tear\x18\x19 \x01(\tR\x04tear\x12\x1f\n" +
+	"\vkeep_writes\x18\x1a \x01(\bR\n" +
+	"keepWrites\x12\x16\n" +
+	"\x06writes\x18\x1b \x01(\tR\x06writes\x12\x12\n" +
 	"\x04disk\x18\x16 \x01(\tR\x04disk\x12\x0e\n" +
 	"\x02io\x18\x17 \x01(\tR\x02io\x12\x12\n" +
 	"\x04iops\x18\x18 \x01(\x04R\x04iops\"*\n" +
 	"\x04Link\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
-	"\x02to\x18\x02 \x01(\tR\x02to\"\x9a\x02\n" +
+	"\x02to\x18\x02 \x01(\tR\x02to\"\x8f\x04\n" +
 	"\tInjection\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12'\n" +
@@ -13702,7 +13974,21 @@ const file_fermata_proto_rawDesc = "" +
 	"\x02by\x18\b \x01(\tR\x02by\x12\x18\n" +
 	"\adetails\x18\t \x03(\tR\adetails\x12\x18\n" +
 	"\aunknown\x18\n" +
-	" \x03(\tR\aunknown\"\x8a\x01\n" +
+	" \x03(\tR\aunknown\x12C\n" +
+	"\n" +
+	"guest_hits\x18\v \x03(\v2$.fermata.v1.Injection.GuestHitsEntryR\tguestHits\x12\x1a\n" +
+	"\bfailures\x18\f \x03(\tR\bfailures\x12\x1f\n" +
+	"\vlost_writes\x18\r \x01(\x04R\n" +
+	"lostWrites\x123\n" +
+	"\tunflushed\x18\x0e \x03(\v2\x15.fermata.v1.DiskWriteR\tunflushed\x1a<\n" +
+	"\x0eGuestHitsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"n\n" +
+	"\tDiskWrite\x12\x14\n" +
+	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x12\n" +
+	"\x04disk\x18\x02 \x01(\tR\x04disk\x12!\n" +
+	"\foffset_bytes\x18\x03 \x01(\x04R\voffsetBytes\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\"\x8a\x01\n" +
 	"\rInjectRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12'\n" +
 	"\x05fault\x18\x02 \x01(\v2\x11.fermata.v1.FaultR\x05fault\x12\x1d\n" +
@@ -13719,15 +14005,16 @@ const file_fermata_proto_rawDesc = "" +
 	"\n" +
 	"injections\x18\x01 \x03(\v2\x15.fermata.v1.InjectionR\n" +
 	"injections\x12\x16\n" +
-	"\x06silent\x18\x02 \x03(\tR\x06silent\"B\n" +
+	"\x06silent\x18\x02 \x03(\tR\x06silent\"Z\n" +
 	"\fTraceRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
-	"\anetwork\x18\x02 \x01(\tR\anetwork\"e\n" +
+	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x16\n" +
+	"\x06struck\x18\x03 \x01(\bR\x06struck\"e\n" +
 	"\n" +
 	"TraceChunk\x12/\n" +
 	"\x06frames\x18\x01 \x03(\v2\x17.fermata.v1.TracedFrameR\x06frames\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x12\n" +
-	"\x04lost\x18\x03 \x01(\x04R\x04lost\"\xa0\x01\n" +
+	"\x04lost\x18\x03 \x01(\x04R\x04lost\"\xb8\x01\n" +
 	"\vTracedFrame\x12\x17\n" +
 	"\aunix_ns\x18\x01 \x01(\x03R\x06unixNs\x12\x14\n" +
 	"\x05guest\x18\x02 \x01(\tR\x05guest\x12\x10\n" +
@@ -13735,7 +14022,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x03mac\x18\x04 \x01(\fR\x03mac\x12\x14\n" +
 	"\x05epoch\x18\x05 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04data\x18\x06 \x01(\fR\x04data\x12\x14\n" +
-	"\x05point\x18\a \x01(\bR\x05point\"\xaa\x03\n" +
+	"\x05point\x18\a \x01(\bR\x05point\x12\x16\n" +
+	"\x06struck\x18\b \x01(\tR\x06struck\"\xaa\x03\n" +
 	"\x05Event\x12\x12\n" +
 	"\x04step\x18\x01 \x01(\tR\x04step\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x14\n" +
@@ -14106,14 +14394,23 @@ const file_fermata_proto_rawDesc = "" +
 	"\tGuestCard\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x10\n" +
-	"\x03mac\x18\x03 \x01(\fR\x03mac\"\x8f\x01\n" +
+	"\x03mac\x18\x03 \x01(\fR\x03mac\"\x85\x03\n" +
 	"\n" +
 	"FaultState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06active\x18\x02 \x01(\bR\x06active\x12\x12\n" +
 	"\x04hits\x18\x03 \x01(\x04R\x04hits\x12\x18\n" +
 	"\adetails\x18\x04 \x03(\tR\adetails\x12+\n" +
-	"\x05whole\x18\x05 \x01(\v2\x15.fermata.v1.InjectionR\x05whole\"j\n" +
+	"\x05whole\x18\x05 \x01(\v2\x15.fermata.v1.InjectionR\x05whole\x12D\n" +
+	"\n" +
+	"guest_hits\x18\x06 \x03(\v2%.fermata.v1.FaultState.GuestHitsEntryR\tguestHits\x12\x1a\n" +
+	"\bfailures\x18\a \x03(\tR\bfailures\x12\x1f\n" +
+	"\vlost_writes\x18\b \x01(\x04R\n" +
+	"lostWrites\x123\n" +
+	"\tunflushed\x18\t \x03(\v2\x15.fermata.v1.DiskWriteR\tunflushed\x1a<\n" +
+	"\x0eGuestHitsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"j\n" +
 	"\x11ReadFaultsRequest\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x12\n" +
@@ -14512,7 +14809,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\fOUTSIDE_DROP\x10\x01\x12\x11\n" +
 	"\rOUTSIDE_ALLOW\x10\x02\x12\x1e\n" +
 	"\x1aOUTSIDE_HOLD_UNTIL_DURABLE\x10\x03\x12!\n" +
-	"\x1dOUTSIDE_HOLD_UNTIL_REPLICATED\x10\x042\xfa\x17\n" +
+	"\x1dOUTSIDE_HOLD_UNTIL_REPLICATED\x10\x042\xbe\x18\n" +
 	"\bOperator\x12F\n" +
 	"\rCreateCluster\x12 .fermata.v1.CreateClusterRequest\x1a\x13.fermata.v1.Cluster\x12N\n" +
 	"\fListClusters\x12\x1f.fermata.v1.ListClustersRequest\x1a\x1d.fermata.v1.ListClustersReply\x12@\n" +
@@ -14527,7 +14824,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0fBeginCheckpoint\x12\x1d.fermata.v1.CheckpointRequest\x1a\x15.fermata.v1.Operation\x12Z\n" +
 	"\x10CancelCheckpoint\x12#.fermata.v1.CancelCheckpointRequest\x1a!.fermata.v1.CancelCheckpointReply\x12W\n" +
 	"\x0fListCheckpoints\x12\".fermata.v1.ListCheckpointsRequest\x1a .fermata.v1.ListCheckpointsReply\x12I\n" +
-	"\rGetCheckpoint\x12 .fermata.v1.GetCheckpointRequest\x1a\x16.fermata.v1.Checkpoint\x12L\n" +
+	"\rGetCheckpoint\x12 .fermata.v1.GetCheckpointRequest\x1a\x16.fermata.v1.Checkpoint\x12B\n" +
+	"\bGetImage\x12\x1b.fermata.v1.GetImageRequest\x1a\x19.fermata.v1.GetImageReply\x12L\n" +
 	"\x10VerifyCheckpoint\x12#.fermata.v1.VerifyCheckpointRequest\x1a\x11.fermata.v1.Event0\x01\x12Z\n" +
 	"\x10DeleteCheckpoint\x12#.fermata.v1.DeleteCheckpointRequest\x1a!.fermata.v1.DeleteCheckpointReply\x12J\n" +
 	"\x0fDrainCheckpoint\x12\".fermata.v1.DrainCheckpointRequest\x1a\x11.fermata.v1.Event0\x01\x12:\n" +
@@ -14618,7 +14916,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 179)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 184)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(MemoryLoading)(0),              // 1: fermata.v1.MemoryLoading
@@ -14648,470 +14946,481 @@ var file_fermata_proto_goTypes = []any{
 	(*CreateClusterRequest)(nil),    // 25: fermata.v1.CreateClusterRequest
 	(*ListClustersRequest)(nil),     // 26: fermata.v1.ListClustersRequest
 	(*ListClustersReply)(nil),       // 27: fermata.v1.ListClustersReply
-	(*GetClusterRequest)(nil),       // 28: fermata.v1.GetClusterRequest
-	(*StartClusterRequest)(nil),     // 29: fermata.v1.StartClusterRequest
-	(*MemoryArrival)(nil),           // 30: fermata.v1.MemoryArrival
-	(*GuestLoad)(nil),               // 31: fermata.v1.GuestLoad
-	(*StepTime)(nil),                // 32: fermata.v1.StepTime
-	(*StopClusterRequest)(nil),      // 33: fermata.v1.StopClusterRequest
-	(*DeleteClusterRequest)(nil),    // 34: fermata.v1.DeleteClusterRequest
-	(*DeleteClusterReply)(nil),      // 35: fermata.v1.DeleteClusterReply
-	(*SetScheduleRequest)(nil),      // 36: fermata.v1.SetScheduleRequest
-	(*CheckpointSchedule)(nil),      // 37: fermata.v1.CheckpointSchedule
-	(*Retention)(nil),               // 38: fermata.v1.Retention
-	(*ScheduleStatus)(nil),          // 39: fermata.v1.ScheduleStatus
-	(*SetRecoveryRequest)(nil),      // 40: fermata.v1.SetRecoveryRequest
-	(*RecoveryPolicy)(nil),          // 41: fermata.v1.RecoveryPolicy
-	(*RecoveryStatus)(nil),          // 42: fermata.v1.RecoveryStatus
-	(*CheckpointRequest)(nil),       // 43: fermata.v1.CheckpointRequest
-	(*CancelCheckpointRequest)(nil), // 44: fermata.v1.CancelCheckpointRequest
-	(*CancelCheckpointReply)(nil),   // 45: fermata.v1.CancelCheckpointReply
-	(*ListCheckpointsRequest)(nil),  // 46: fermata.v1.ListCheckpointsRequest
-	(*ListCheckpointsReply)(nil),    // 47: fermata.v1.ListCheckpointsReply
-	(*GetCheckpointRequest)(nil),    // 48: fermata.v1.GetCheckpointRequest
-	(*VerifyCheckpointRequest)(nil), // 49: fermata.v1.VerifyCheckpointRequest
-	(*DeleteCheckpointRequest)(nil), // 50: fermata.v1.DeleteCheckpointRequest
-	(*DeleteCheckpointReply)(nil),   // 51: fermata.v1.DeleteCheckpointReply
-	(*RestartRequest)(nil),          // 52: fermata.v1.RestartRequest
-	(*BranchRequest)(nil),           // 53: fermata.v1.BranchRequest
-	(*ListNodesRequest)(nil),        // 54: fermata.v1.ListNodesRequest
-	(*ListNodesReply)(nil),          // 55: fermata.v1.ListNodesReply
-	(*GetNodeRequest)(nil),          // 56: fermata.v1.GetNodeRequest
-	(*CordonNodeRequest)(nil),       // 57: fermata.v1.CordonNodeRequest
-	(*DrainNodeRequest)(nil),        // 58: fermata.v1.DrainNodeRequest
-	(*DrainReport)(nil),             // 59: fermata.v1.DrainReport
-	(*DrainedCluster)(nil),          // 60: fermata.v1.DrainedCluster
-	(*ForgetNodeRequest)(nil),       // 61: fermata.v1.ForgetNodeRequest
-	(*ForgetNodeReply)(nil),         // 62: fermata.v1.ForgetNodeReply
-	(*GetRevocationsRequest)(nil),   // 63: fermata.v1.GetRevocationsRequest
-	(*RevocationList)(nil),          // 64: fermata.v1.RevocationList
-	(*ReadHistoryRequest)(nil),      // 65: fermata.v1.ReadHistoryRequest
-	(*ReadHistoryReply)(nil),        // 66: fermata.v1.ReadHistoryReply
-	(*HistoryEntry)(nil),            // 67: fermata.v1.HistoryEntry
-	(*Operation)(nil),               // 68: fermata.v1.Operation
-	(*ListOperationsRequest)(nil),   // 69: fermata.v1.ListOperationsRequest
-	(*ListOperationsReply)(nil),     // 70: fermata.v1.ListOperationsReply
-	(*GetOperationRequest)(nil),     // 71: fermata.v1.GetOperationRequest
-	(*CancelOperationRequest)(nil),  // 72: fermata.v1.CancelOperationRequest
-	(*ConsoleRequest)(nil),          // 73: fermata.v1.ConsoleRequest
-	(*ConsoleChunk)(nil),            // 74: fermata.v1.ConsoleChunk
-	(*ScreenshotRequest)(nil),       // 75: fermata.v1.ScreenshotRequest
-	(*ScreenshotReply)(nil),         // 76: fermata.v1.ScreenshotReply
-	(*AttachRequest)(nil),           // 77: fermata.v1.AttachRequest
-	(*AttachTarget)(nil),            // 78: fermata.v1.AttachTarget
-	(*AttachReply)(nil),             // 79: fermata.v1.AttachReply
-	(*Fault)(nil),                   // 80: fermata.v1.Fault
-	(*Link)(nil),                    // 81: fermata.v1.Link
-	(*Injection)(nil),               // 82: fermata.v1.Injection
-	(*InjectRequest)(nil),           // 83: fermata.v1.InjectRequest
-	(*ListInjectionsRequest)(nil),   // 84: fermata.v1.ListInjectionsRequest
-	(*ClearInjectionsRequest)(nil),  // 85: fermata.v1.ClearInjectionsRequest
-	(*Injections)(nil),              // 86: fermata.v1.Injections
-	(*TraceRequest)(nil),            // 87: fermata.v1.TraceRequest
-	(*TraceChunk)(nil),              // 88: fermata.v1.TraceChunk
-	(*TracedFrame)(nil),             // 89: fermata.v1.TracedFrame
-	(*Event)(nil),                   // 90: fermata.v1.Event
-	(*Cluster)(nil),                 // 91: fermata.v1.Cluster
-	(*GuestStatus)(nil),             // 92: fermata.v1.GuestStatus
-	(*GuestResets)(nil),             // 93: fermata.v1.GuestResets
-	(*NICStatus)(nil),               // 94: fermata.v1.NICStatus
-	(*Checkpoint)(nil),              // 95: fermata.v1.Checkpoint
-	(*GuestReport)(nil),             // 96: fermata.v1.GuestReport
-	(*DiskReport)(nil),              // 97: fermata.v1.DiskReport
-	(*RestartReport)(nil),           // 98: fermata.v1.RestartReport
-	(*Assignment)(nil),              // 99: fermata.v1.Assignment
-	(*VerifyReport)(nil),            // 100: fermata.v1.VerifyReport
-	(*Damage)(nil),                  // 101: fermata.v1.Damage
-	(*NodeInfo)(nil),                // 102: fermata.v1.NodeInfo
-	(*QEMUSupport)(nil),             // 103: fermata.v1.QEMUSupport
-	(*Processor)(nil),               // 104: fermata.v1.Processor
-	(*ProcessorModel)(nil),          // 105: fermata.v1.ProcessorModel
-	(*Uplink)(nil),                  // 106: fermata.v1.Uplink
-	(*Gateway)(nil),                 // 107: fermata.v1.Gateway
-	(*GatewayHost)(nil),             // 108: fermata.v1.GatewayHost
-	(*GatewayForward)(nil),          // 109: fermata.v1.GatewayForward
-	(*UplinkStatus)(nil),            // 110: fermata.v1.UplinkStatus
-	(*LeaveRequest)(nil),            // 111: fermata.v1.LeaveRequest
-	(*ReturnRequest)(nil),           // 112: fermata.v1.ReturnRequest
-	(*ReturnReply)(nil),             // 113: fermata.v1.ReturnReply
-	(*RegisterRequest)(nil),         // 114: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 115: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 116: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 117: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 118: fermata.v1.DescribeRequest
-	(*BeginFaultRequest)(nil),       // 119: fermata.v1.BeginFaultRequest
-	(*GuestCard)(nil),               // 120: fermata.v1.GuestCard
-	(*FaultState)(nil),              // 121: fermata.v1.FaultState
-	(*ReadFaultsRequest)(nil),       // 122: fermata.v1.ReadFaultsRequest
-	(*ReadFaultsReply)(nil),         // 123: fermata.v1.ReadFaultsReply
-	(*GuestSpec)(nil),               // 124: fermata.v1.GuestSpec
-	(*CloudInit)(nil),               // 125: fermata.v1.CloudInit
-	(*Topology)(nil),                // 126: fermata.v1.Topology
-	(*User)(nil),                    // 127: fermata.v1.User
-	(*GuestHooks)(nil),              // 128: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 129: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 130: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 131: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 132: fermata.v1.Peer
-	(*PeerCard)(nil),                // 133: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 134: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 135: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 136: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 137: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 138: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 139: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 140: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 141: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 142: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 143: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 144: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 145: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 146: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 147: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 148: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 149: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 150: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 151: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 152: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 153: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 154: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 155: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 156: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 157: fermata.v1.FinishRoundReply
-	(*StayRoundRequest)(nil),        // 158: fermata.v1.StayRoundRequest
-	(*StayRoundReply)(nil),          // 159: fermata.v1.StayRoundReply
-	(*DrainCheckpointRequest)(nil),  // 160: fermata.v1.DrainCheckpointRequest
-	(*TierStatus)(nil),              // 161: fermata.v1.TierStatus
-	(*NodeTier)(nil),                // 162: fermata.v1.NodeTier
-	(*TierKeep)(nil),                // 163: fermata.v1.TierKeep
-	(*TransientRound)(nil),          // 164: fermata.v1.TransientRound
-	(*TransientID)(nil),             // 165: fermata.v1.TransientID
-	(*TierHolder)(nil),              // 166: fermata.v1.TierHolder
-	(*TierPart)(nil),                // 167: fermata.v1.TierPart
-	(*TierPack)(nil),                // 168: fermata.v1.TierPack
-	(*ListPartsReply)(nil),          // 169: fermata.v1.ListPartsReply
-	(*ListedPart)(nil),              // 170: fermata.v1.ListedPart
-	(*HeldPart)(nil),                // 171: fermata.v1.HeldPart
-	(*StagePartsRequest)(nil),       // 172: fermata.v1.StagePartsRequest
-	(*DrainPartRequest)(nil),        // 173: fermata.v1.DrainPartRequest
-	(*TrimTierReply)(nil),           // 174: fermata.v1.TrimTierReply
-	(*KeepPartRequest)(nil),         // 175: fermata.v1.KeepPartRequest
-	(*KeepPartReply)(nil),           // 176: fermata.v1.KeepPartReply
-	(*PackChunk)(nil),               // 177: fermata.v1.PackChunk
-	(*LookAheadRequest)(nil),        // 178: fermata.v1.LookAheadRequest
-	(*StoreAheadRequest)(nil),       // 179: fermata.v1.StoreAheadRequest
-	(*Backlog)(nil),                 // 180: fermata.v1.Backlog
-	nil,                             // 181: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 182: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 183: fermata.v1.BranchRequest.OnEntry
-	nil,                             // 184: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 185: fermata.v1.NICStatus.RefusalsEntry
-	nil,                             // 186: fermata.v1.NodeInfo.JobMemoryBytesEntry
-	nil,                             // 187: fermata.v1.TierStatus.PartnersEntry
-	nil,                             // 188: fermata.v1.NodeTier.NewestEntry
+	(*GetImageRequest)(nil),         // 28: fermata.v1.GetImageRequest
+	(*GetImageReply)(nil),           // 29: fermata.v1.GetImageReply
+	(*GetClusterRequest)(nil),       // 30: fermata.v1.GetClusterRequest
+	(*StartClusterRequest)(nil),     // 31: fermata.v1.StartClusterRequest
+	(*MemoryArrival)(nil),           // 32: fermata.v1.MemoryArrival
+	(*GuestLoad)(nil),               // 33: fermata.v1.GuestLoad
+	(*StepTime)(nil),                // 34: fermata.v1.StepTime
+	(*StopClusterRequest)(nil),      // 35: fermata.v1.StopClusterRequest
+	(*DeleteClusterRequest)(nil),    // 36: fermata.v1.DeleteClusterRequest
+	(*DeleteClusterReply)(nil),      // 37: fermata.v1.DeleteClusterReply
+	(*SetScheduleRequest)(nil),      // 38: fermata.v1.SetScheduleRequest
+	(*CheckpointSchedule)(nil),      // 39: fermata.v1.CheckpointSchedule
+	(*Retention)(nil),               // 40: fermata.v1.Retention
+	(*ScheduleStatus)(nil),          // 41: fermata.v1.ScheduleStatus
+	(*SetRecoveryRequest)(nil),      // 42: fermata.v1.SetRecoveryRequest
+	(*RecoveryPolicy)(nil),          // 43: fermata.v1.RecoveryPolicy
+	(*RecoveryStatus)(nil),          // 44: fermata.v1.RecoveryStatus
+	(*CheckpointRequest)(nil),       // 45: fermata.v1.CheckpointRequest
+	(*CancelCheckpointRequest)(nil), // 46: fermata.v1.CancelCheckpointRequest
+	(*CancelCheckpointReply)(nil),   // 47: fermata.v1.CancelCheckpointReply
+	(*ListCheckpointsRequest)(nil),  // 48: fermata.v1.ListCheckpointsRequest
+	(*ListCheckpointsReply)(nil),    // 49: fermata.v1.ListCheckpointsReply
+	(*GetCheckpointRequest)(nil),    // 50: fermata.v1.GetCheckpointRequest
+	(*VerifyCheckpointRequest)(nil), // 51: fermata.v1.VerifyCheckpointRequest
+	(*DeleteCheckpointRequest)(nil), // 52: fermata.v1.DeleteCheckpointRequest
+	(*DeleteCheckpointReply)(nil),   // 53: fermata.v1.DeleteCheckpointReply
+	(*RestartRequest)(nil),          // 54: fermata.v1.RestartRequest
+	(*BranchRequest)(nil),           // 55: fermata.v1.BranchRequest
+	(*ListNodesRequest)(nil),        // 56: fermata.v1.ListNodesRequest
+	(*ListNodesReply)(nil),          // 57: fermata.v1.ListNodesReply
+	(*GetNodeRequest)(nil),          // 58: fermata.v1.GetNodeRequest
+	(*CordonNodeRequest)(nil),       // 59: fermata.v1.CordonNodeRequest
+	(*DrainNodeRequest)(nil),        // 60: fermata.v1.DrainNodeRequest
+	(*DrainReport)(nil),             // 61: fermata.v1.DrainReport
+	(*DrainedCluster)(nil),          // 62: fermata.v1.DrainedCluster
+	(*ForgetNodeRequest)(nil),       // 63: fermata.v1.ForgetNodeRequest
+	(*ForgetNodeReply)(nil),         // 64: fermata.v1.ForgetNodeReply
+	(*GetRevocationsRequest)(nil),   // 65: fermata.v1.GetRevocationsRequest
+	(*RevocationList)(nil),          // 66: fermata.v1.RevocationList
+	(*ReadHistoryRequest)(nil),      // 67: fermata.v1.ReadHistoryRequest
+	(*ReadHistoryReply)(nil),        // 68: fermata.v1.ReadHistoryReply
+	(*HistoryEntry)(nil),            // 69: fermata.v1.HistoryEntry
+	(*Operation)(nil),               // 70: fermata.v1.Operation
+	(*ListOperationsRequest)(nil),   // 71: fermata.v1.ListOperationsRequest
+	(*ListOperationsReply)(nil),     // 72: fermata.v1.ListOperationsReply
+	(*GetOperationRequest)(nil),     // 73: fermata.v1.GetOperationRequest
+	(*CancelOperationRequest)(nil),  // 74: fermata.v1.CancelOperationRequest
+	(*ConsoleRequest)(nil),          // 75: fermata.v1.ConsoleRequest
+	(*ConsoleChunk)(nil),            // 76: fermata.v1.ConsoleChunk
+	(*ScreenshotRequest)(nil),       // 77: fermata.v1.ScreenshotRequest
+	(*ScreenshotReply)(nil),         // 78: fermata.v1.ScreenshotReply
+	(*AttachRequest)(nil),           // 79: fermata.v1.AttachRequest
+	(*AttachTarget)(nil),            // 80: fermata.v1.AttachTarget
+	(*AttachReply)(nil),             // 81: fermata.v1.AttachReply
+	(*Fault)(nil),                   // 82: fermata.v1.Fault
+	(*Link)(nil),                    // 83: fermata.v1.Link
+	(*Injection)(nil),               // 84: fermata.v1.Injection
+	(*DiskWrite)(nil),               // 85: fermata.v1.DiskWrite
+	(*InjectRequest)(nil),           // 86: fermata.v1.InjectRequest
+	(*ListInjectionsRequest)(nil),   // 87: fermata.v1.ListInjectionsRequest
+	(*ClearInjectionsRequest)(nil),  // 88: fermata.v1.ClearInjectionsRequest
+	(*Injections)(nil),              // 89: fermata.v1.Injections
+	(*TraceRequest)(nil),            // 90: fermata.v1.TraceRequest
+	(*TraceChunk)(nil),              // 91: fermata.v1.TraceChunk
+	(*TracedFrame)(nil),             // 92: fermata.v1.TracedFrame
+	(*Event)(nil),                   // 93: fermata.v1.Event
+	(*Cluster)(nil),                 // 94: fermata.v1.Cluster
+	(*GuestStatus)(nil),             // 95: fermata.v1.GuestStatus
+	(*GuestResets)(nil),             // 96: fermata.v1.GuestResets
+	(*NICStatus)(nil),               // 97: fermata.v1.NICStatus
+	(*Checkpoint)(nil),              // 98: fermata.v1.Checkpoint
+	(*GuestReport)(nil),             // 99: fermata.v1.GuestReport
+	(*DiskReport)(nil),              // 100: fermata.v1.DiskReport
+	(*RestartReport)(nil),           // 101: fermata.v1.RestartReport
+	(*Assignment)(nil),              // 102: fermata.v1.Assignment
+	(*VerifyReport)(nil),            // 103: fermata.v1.VerifyReport
+	(*Damage)(nil),                  // 104: fermata.v1.Damage
+	(*NodeInfo)(nil),                // 105: fermata.v1.NodeInfo
+	(*QEMUSupport)(nil),             // 106: fermata.v1.QEMUSupport
+	(*Processor)(nil),               // 107: fermata.v1.Processor
+	(*ProcessorModel)(nil),          // 108: fermata.v1.ProcessorModel
+	(*Uplink)(nil),                  // 109: fermata.v1.Uplink
+	(*Gateway)(nil),                 // 110: fermata.v1.Gateway
+	(*GatewayHost)(nil),             // 111: fermata.v1.GatewayHost
+	(*GatewayForward)(nil),          // 112: fermata.v1.GatewayForward
+	(*UplinkStatus)(nil),            // 113: fermata.v1.UplinkStatus
+	(*LeaveRequest)(nil),            // 114: fermata.v1.LeaveRequest
+	(*ReturnRequest)(nil),           // 115: fermata.v1.ReturnRequest
+	(*ReturnReply)(nil),             // 116: fermata.v1.ReturnReply
+	(*RegisterRequest)(nil),         // 117: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 118: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 119: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 120: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 121: fermata.v1.DescribeRequest
+	(*BeginFaultRequest)(nil),       // 122: fermata.v1.BeginFaultRequest
+	(*GuestCard)(nil),               // 123: fermata.v1.GuestCard
+	(*FaultState)(nil),              // 124: fermata.v1.FaultState
+	(*ReadFaultsRequest)(nil),       // 125: fermata.v1.ReadFaultsRequest
+	(*ReadFaultsReply)(nil),         // 126: fermata.v1.ReadFaultsReply
+	(*GuestSpec)(nil),               // 127: fermata.v1.GuestSpec
+	(*CloudInit)(nil),               // 128: fermata.v1.CloudInit
+	(*Topology)(nil),                // 129: fermata.v1.Topology
+	(*User)(nil),                    // 130: fermata.v1.User
+	(*GuestHooks)(nil),              // 131: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 132: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 133: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 134: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 135: fermata.v1.Peer
+	(*PeerCard)(nil),                // 136: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 137: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 138: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 139: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 140: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 141: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 142: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 143: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 144: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 145: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 146: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 147: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 148: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 149: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 150: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 151: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 152: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 153: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 154: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 155: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 156: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 157: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 158: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 159: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 160: fermata.v1.FinishRoundReply
+	(*StayRoundRequest)(nil),        // 161: fermata.v1.StayRoundRequest
+	(*StayRoundReply)(nil),          // 162: fermata.v1.StayRoundReply
+	(*DrainCheckpointRequest)(nil),  // 163: fermata.v1.DrainCheckpointRequest
+	(*TierStatus)(nil),              // 164: fermata.v1.TierStatus
+	(*NodeTier)(nil),                // 165: fermata.v1.NodeTier
+	(*TierKeep)(nil),                // 166: fermata.v1.TierKeep
+	(*TransientRound)(nil),          // 167: fermata.v1.TransientRound
+	(*TransientID)(nil),             // 168: fermata.v1.TransientID
+	(*TierHolder)(nil),              // 169: fermata.v1.TierHolder
+	(*TierPart)(nil),                // 170: fermata.v1.TierPart
+	(*TierPack)(nil),                // 171: fermata.v1.TierPack
+	(*ListPartsReply)(nil),          // 172: fermata.v1.ListPartsReply
+	(*ListedPart)(nil),              // 173: fermata.v1.ListedPart
+	(*HeldPart)(nil),                // 174: fermata.v1.HeldPart
+	(*StagePartsRequest)(nil),       // 175: fermata.v1.StagePartsRequest
+	(*DrainPartRequest)(nil),        // 176: fermata.v1.DrainPartRequest
+	(*TrimTierReply)(nil),           // 177: fermata.v1.TrimTierReply
+	(*KeepPartRequest)(nil),         // 178: fermata.v1.KeepPartRequest
+	(*KeepPartReply)(nil),           // 179: fermata.v1.KeepPartReply
+	(*PackChunk)(nil),               // 180: fermata.v1.PackChunk
+	(*LookAheadRequest)(nil),        // 181: fermata.v1.LookAheadRequest
+	(*StoreAheadRequest)(nil),       // 182: fermata.v1.StoreAheadRequest
+	(*Backlog)(nil),                 // 183: fermata.v1.Backlog
+	nil,                             // 184: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 185: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 186: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 187: fermata.v1.Injection.GuestHitsEntry
+	nil,                             // 188: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 189: fermata.v1.NICStatus.RefusalsEntry
+	nil,                             // 190: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	nil,                             // 191: fermata.v1.FaultState.GuestHitsEntry
+	nil,                             // 192: fermata.v1.TierStatus.PartnersEntry
+	nil,                             // 193: fermata.v1.NodeTier.NewestEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	15,  // 0: fermata.v1.MeasureStorageReply.nodes:type_name -> fermata.v1.StorageProbe
 	16,  // 1: fermata.v1.StorageProbe.settings:type_name -> fermata.v1.NodeSettings
 	19,  // 2: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
-	91,  // 3: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	181, // 4: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	94,  // 3: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
+	184, // 4: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 5: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
-	30,  // 6: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
-	37,  // 7: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
-	38,  // 8: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
-	37,  // 9: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
-	41,  // 10: fermata.v1.SetRecoveryRequest.policy:type_name -> fermata.v1.RecoveryPolicy
-	41,  // 11: fermata.v1.RecoveryStatus.policy:type_name -> fermata.v1.RecoveryPolicy
+	32,  // 6: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
+	39,  // 7: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
+	40,  // 8: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
+	39,  // 9: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
+	43,  // 10: fermata.v1.SetRecoveryRequest.policy:type_name -> fermata.v1.RecoveryPolicy
+	43,  // 11: fermata.v1.RecoveryStatus.policy:type_name -> fermata.v1.RecoveryPolicy
 	2,   // 12: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
 	4,   // 13: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	3,   // 14: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
-	95,  // 15: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	182, // 16: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	98,  // 15: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
+	185, // 16: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 17: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 18: fermata.v1.RestartRequest.memory:type_name -> fermata.v1.MemoryLoading
-	183, // 19: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	186, // 19: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
 	0,   // 20: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 21: fermata.v1.BranchRequest.memory:type_name -> fermata.v1.MemoryLoading
-	102, // 22: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
-	60,  // 23: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
-	60,  // 24: fermata.v1.DrainReport.parts:type_name -> fermata.v1.DrainedCluster
-	67,  // 25: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
-	68,  // 26: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
+	105, // 22: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
+	62,  // 23: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
+	62,  // 24: fermata.v1.DrainReport.parts:type_name -> fermata.v1.DrainedCluster
+	69,  // 25: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
+	70,  // 26: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
 	5,   // 27: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
-	68,  // 28: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
-	78,  // 29: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
-	129, // 30: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
-	80,  // 31: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
-	81,  // 32: fermata.v1.Injection.links:type_name -> fermata.v1.Link
-	80,  // 33: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
-	82,  // 34: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
-	89,  // 35: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
-	91,  // 36: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	95,  // 37: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	98,  // 38: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	100, // 39: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
-	59,  // 40: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
-	6,   // 41: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
-	92,  // 42: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	110, // 43: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
-	92,  // 44: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
-	39,  // 45: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
-	6,   // 46: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
-	42,  // 47: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
-	19,  // 48: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
-	161, // 49: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
-	7,   // 50: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	94,  // 51: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
-	8,   // 52: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
-	30,  // 53: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
-	93,  // 54: fermata.v1.GuestStatus.resets:type_name -> fermata.v1.GuestResets
-	184, // 55: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	185, // 56: fermata.v1.NICStatus.refusals:type_name -> fermata.v1.NICStatus.RefusalsEntry
-	96,  // 57: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
-	3,   // 58: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	97,  // 59: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	99,  // 60: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	32,  // 61: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
-	31,  // 62: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
-	97,  // 63: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	101, // 64: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	92,  // 65: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	110, // 66: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	103, // 67: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	19,  // 68: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	186, // 69: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	162, // 70: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
-	104, // 71: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
-	105, // 72: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
-	9,   // 73: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	9,   // 74: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
-	108, // 75: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
-	109, // 76: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
-	106, // 77: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	102, // 78: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	117, // 79: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	64,  // 80: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
-	116, // 81: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	116, // 82: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	163, // 83: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
-	64,  // 84: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
-	117, // 85: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	117, // 86: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
-	80,  // 87: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
-	81,  // 88: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
-	120, // 89: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
-	82,  // 90: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
-	82,  // 91: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
-	117, // 92: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
-	121, // 93: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
-	130, // 94: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	131, // 95: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	129, // 96: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	128, // 97: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	19,  // 98: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	127, // 99: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	126, // 100: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	125, // 101: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
-	155, // 102: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	133, // 103: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	117, // 104: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	124, // 105: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	132, // 106: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	153, // 107: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	106, // 108: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	107, // 109: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
-	0,   // 110: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	2,   // 111: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	1,   // 112: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
-	134, // 113: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	138, // 114: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	31,  // 115: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
-	117, // 116: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	117, // 117: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	92,  // 118: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	117, // 119: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	117, // 120: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	145, // 121: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	4,   // 122: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	3,   // 123: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	164, // 124: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
-	145, // 125: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	145, // 126: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	152, // 127: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	153, // 128: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	96,  // 129: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	155, // 130: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	129, // 131: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	154, // 132: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	138, // 133: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	145, // 134: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	145, // 135: fermata.v1.StayRoundRequest.round:type_name -> fermata.v1.Round
-	187, // 136: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
-	188, // 137: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
-	163, // 138: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
-	166, // 139: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
-	165, // 140: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
-	168, // 141: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
-	170, // 142: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
-	167, // 143: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
-	152, // 144: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
-	167, // 145: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
-	166, // 146: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
-	171, // 147: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
-	171, // 148: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
-	167, // 149: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
-	163, // 150: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
-	177, // 151: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
-	25,  // 152: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	26,  // 153: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	28,  // 154: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	29,  // 155: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	33,  // 156: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	34,  // 157: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	36,  // 158: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	40,  // 159: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	43,  // 160: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	43,  // 161: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	44,  // 162: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	46,  // 163: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	48,  // 164: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	49,  // 165: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	50,  // 166: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	160, // 167: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
-	52,  // 168: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	53,  // 169: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	54,  // 170: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	56,  // 171: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	57,  // 172: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	58,  // 173: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	61,  // 174: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	63,  // 175: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
-	64,  // 176: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
-	65,  // 177: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	69,  // 178: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	71,  // 179: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	72,  // 180: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	73,  // 181: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	75,  // 182: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
-	87,  // 183: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	77,  // 184: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
-	83,  // 185: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
-	84,  // 186: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
-	85,  // 187: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
-	20,  // 188: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	21,  // 189: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	23,  // 190: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	17,  // 191: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
-	10,  // 192: fermata.v1.Operator.HoldBench:input_type -> fermata.v1.HoldBenchRequest
-	12,  // 193: fermata.v1.Operator.MeasureStorage:input_type -> fermata.v1.MeasureStorageRequest
-	114, // 194: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	111, // 195: fermata.v1.Registry.Leave:input_type -> fermata.v1.LeaveRequest
-	112, // 196: fermata.v1.Registry.Return:input_type -> fermata.v1.ReturnRequest
-	118, // 197: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	135, // 198: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	134, // 199: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	139, // 200: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	141, // 201: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	143, // 202: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	73,  // 203: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	75,  // 204: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
-	87,  // 205: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	77,  // 206: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
-	14,  // 207: fermata.v1.Node.ProbeStorage:input_type -> fermata.v1.ProbeStorageRequest
-	119, // 208: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
-	122, // 209: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
-	146, // 210: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	148, // 211: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	150, // 212: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	156, // 213: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	158, // 214: fermata.v1.Node.StayRound:input_type -> fermata.v1.StayRoundRequest
-	165, // 215: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
-	172, // 216: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
-	173, // 217: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
-	163, // 218: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
-	175, // 219: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
-	175, // 220: fermata.v1.Partner.StreamPart:input_type -> fermata.v1.KeepPartRequest
-	168, // 221: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
-	178, // 222: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
-	179, // 223: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
-	91,  // 224: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	27,  // 225: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	91,  // 226: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	90,  // 227: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	90,  // 228: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	35,  // 229: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	91,  // 230: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	91,  // 231: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	90,  // 232: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	68,  // 233: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	45,  // 234: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	47,  // 235: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	95,  // 236: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	90,  // 237: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	51,  // 238: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	90,  // 239: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
-	90,  // 240: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	90,  // 241: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	55,  // 242: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	102, // 243: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	102, // 244: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	90,  // 245: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	62,  // 246: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	64,  // 247: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
-	64,  // 248: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
-	66,  // 249: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	70,  // 250: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	68,  // 251: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	68,  // 252: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	74,  // 253: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	76,  // 254: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	88,  // 255: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	79,  // 256: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	82,  // 257: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
-	86,  // 258: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
-	86,  // 259: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
-	90,  // 260: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	22,  // 261: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	24,  // 262: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	18,  // 263: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
-	11,  // 264: fermata.v1.Operator.HoldBench:output_type -> fermata.v1.HoldBenchReply
-	13,  // 265: fermata.v1.Operator.MeasureStorage:output_type -> fermata.v1.MeasureStorageReply
-	115, // 266: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	90,  // 267: fermata.v1.Registry.Leave:output_type -> fermata.v1.Event
-	113, // 268: fermata.v1.Registry.Return:output_type -> fermata.v1.ReturnReply
-	102, // 269: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	136, // 270: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	137, // 271: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	140, // 272: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	142, // 273: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	144, // 274: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	74,  // 275: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	76,  // 276: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	88,  // 277: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	79,  // 278: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	15,  // 279: fermata.v1.Node.ProbeStorage:output_type -> fermata.v1.StorageProbe
-	121, // 280: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
-	123, // 281: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
-	147, // 282: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	149, // 283: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	151, // 284: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	157, // 285: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	159, // 286: fermata.v1.Node.StayRound:output_type -> fermata.v1.StayRoundReply
-	169, // 287: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
-	151, // 288: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
-	151, // 289: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
-	174, // 290: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
-	176, // 291: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
-	176, // 292: fermata.v1.Partner.StreamPart:output_type -> fermata.v1.KeepPartReply
-	177, // 293: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
-	180, // 294: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
-	180, // 295: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
-	224, // [224:296] is the sub-list for method output_type
-	152, // [152:224] is the sub-list for method input_type
-	152, // [152:152] is the sub-list for extension type_name
-	152, // [152:152] is the sub-list for extension extendee
-	0,   // [0:152] is the sub-list for field type_name
+	70,  // 28: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
+	80,  // 29: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
+	132, // 30: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
+	82,  // 31: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
+	83,  // 32: fermata.v1.Injection.links:type_name -> fermata.v1.Link
+	187, // 33: fermata.v1.Injection.guest_hits:type_name -> fermata.v1.Injection.GuestHitsEntry
+	85,  // 34: fermata.v1.Injection.unflushed:type_name -> fermata.v1.DiskWrite
+	82,  // 35: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
+	84,  // 36: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
+	92,  // 37: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
+	94,  // 38: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
+	98,  // 39: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	101, // 40: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	103, // 41: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	61,  // 42: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
+	6,   // 43: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
+	95,  // 44: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
+	113, // 45: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	95,  // 46: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
+	41,  // 47: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
+	6,   // 48: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
+	44,  // 49: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
+	19,  // 50: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
+	164, // 51: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
+	7,   // 52: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
+	97,  // 53: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	8,   // 54: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
+	32,  // 55: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
+	96,  // 56: fermata.v1.GuestStatus.resets:type_name -> fermata.v1.GuestResets
+	188, // 57: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	189, // 58: fermata.v1.NICStatus.refusals:type_name -> fermata.v1.NICStatus.RefusalsEntry
+	99,  // 59: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	3,   // 60: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
+	100, // 61: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	102, // 62: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	34,  // 63: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
+	33,  // 64: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
+	100, // 65: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	104, // 66: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	95,  // 67: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	113, // 68: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	106, // 69: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	19,  // 70: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
+	190, // 71: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	165, // 72: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
+	107, // 73: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	108, // 74: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	9,   // 75: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	9,   // 76: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
+	111, // 77: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
+	112, // 78: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
+	109, // 79: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	105, // 80: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	120, // 81: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	66,  // 82: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
+	119, // 83: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	119, // 84: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	166, // 85: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
+	66,  // 86: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
+	120, // 87: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	120, // 88: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
+	82,  // 89: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
+	83,  // 90: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
+	123, // 91: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
+	84,  // 92: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
+	84,  // 93: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
+	191, // 94: fermata.v1.FaultState.guest_hits:type_name -> fermata.v1.FaultState.GuestHitsEntry
+	85,  // 95: fermata.v1.FaultState.unflushed:type_name -> fermata.v1.DiskWrite
+	120, // 96: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
+	124, // 97: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
+	133, // 98: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	134, // 99: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	132, // 100: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	131, // 101: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	19,  // 102: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	130, // 103: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	129, // 104: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	128, // 105: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
+	158, // 106: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	136, // 107: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	120, // 108: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	127, // 109: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	135, // 110: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	156, // 111: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	109, // 112: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	110, // 113: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	0,   // 114: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	2,   // 115: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	1,   // 116: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
+	137, // 117: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	141, // 118: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	33,  // 119: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
+	120, // 120: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	120, // 121: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	95,  // 122: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	120, // 123: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	120, // 124: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	148, // 125: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	4,   // 126: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	3,   // 127: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	167, // 128: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
+	148, // 129: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	148, // 130: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	155, // 131: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	156, // 132: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	99,  // 133: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	158, // 134: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	132, // 135: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	157, // 136: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	141, // 137: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	148, // 138: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	148, // 139: fermata.v1.StayRoundRequest.round:type_name -> fermata.v1.Round
+	192, // 140: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
+	193, // 141: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
+	166, // 142: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
+	169, // 143: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
+	168, // 144: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
+	171, // 145: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
+	173, // 146: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
+	170, // 147: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
+	155, // 148: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
+	170, // 149: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
+	169, // 150: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
+	174, // 151: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
+	174, // 152: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
+	170, // 153: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
+	166, // 154: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
+	180, // 155: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
+	25,  // 156: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	26,  // 157: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	30,  // 158: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	31,  // 159: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	35,  // 160: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	36,  // 161: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	38,  // 162: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	42,  // 163: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	45,  // 164: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	45,  // 165: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	46,  // 166: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	48,  // 167: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	50,  // 168: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	28,  // 169: fermata.v1.Operator.GetImage:input_type -> fermata.v1.GetImageRequest
+	51,  // 170: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	52,  // 171: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	163, // 172: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
+	54,  // 173: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	55,  // 174: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	56,  // 175: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	58,  // 176: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	59,  // 177: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	60,  // 178: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	63,  // 179: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	65,  // 180: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
+	66,  // 181: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
+	67,  // 182: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	71,  // 183: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	73,  // 184: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	74,  // 185: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	75,  // 186: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	77,  // 187: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	90,  // 188: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	79,  // 189: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
+	86,  // 190: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
+	87,  // 191: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
+	88,  // 192: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
+	20,  // 193: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	21,  // 194: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	23,  // 195: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	17,  // 196: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
+	10,  // 197: fermata.v1.Operator.HoldBench:input_type -> fermata.v1.HoldBenchRequest
+	12,  // 198: fermata.v1.Operator.MeasureStorage:input_type -> fermata.v1.MeasureStorageRequest
+	117, // 199: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	114, // 200: fermata.v1.Registry.Leave:input_type -> fermata.v1.LeaveRequest
+	115, // 201: fermata.v1.Registry.Return:input_type -> fermata.v1.ReturnRequest
+	121, // 202: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	138, // 203: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	137, // 204: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	142, // 205: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	144, // 206: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	146, // 207: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	75,  // 208: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	77,  // 209: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	90,  // 210: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	79,  // 211: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
+	14,  // 212: fermata.v1.Node.ProbeStorage:input_type -> fermata.v1.ProbeStorageRequest
+	122, // 213: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
+	125, // 214: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
+	149, // 215: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	151, // 216: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	153, // 217: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	159, // 218: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	161, // 219: fermata.v1.Node.StayRound:input_type -> fermata.v1.StayRoundRequest
+	168, // 220: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
+	175, // 221: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
+	176, // 222: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
+	166, // 223: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
+	178, // 224: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
+	178, // 225: fermata.v1.Partner.StreamPart:input_type -> fermata.v1.KeepPartRequest
+	171, // 226: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
+	181, // 227: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
+	182, // 228: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
+	94,  // 229: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	27,  // 230: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	94,  // 231: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	93,  // 232: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	93,  // 233: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	37,  // 234: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	94,  // 235: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	94,  // 236: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	93,  // 237: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	70,  // 238: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	47,  // 239: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	49,  // 240: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	98,  // 241: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	29,  // 242: fermata.v1.Operator.GetImage:output_type -> fermata.v1.GetImageReply
+	93,  // 243: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	53,  // 244: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	93,  // 245: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
+	93,  // 246: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	93,  // 247: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	57,  // 248: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	105, // 249: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	105, // 250: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	93,  // 251: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	64,  // 252: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	66,  // 253: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
+	66,  // 254: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
+	68,  // 255: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	72,  // 256: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	70,  // 257: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	70,  // 258: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	76,  // 259: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	78,  // 260: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	91,  // 261: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	81,  // 262: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	84,  // 263: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	89,  // 264: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	89,  // 265: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	93,  // 266: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	22,  // 267: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	24,  // 268: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	18,  // 269: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
+	11,  // 270: fermata.v1.Operator.HoldBench:output_type -> fermata.v1.HoldBenchReply
+	13,  // 271: fermata.v1.Operator.MeasureStorage:output_type -> fermata.v1.MeasureStorageReply
+	118, // 272: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	93,  // 273: fermata.v1.Registry.Leave:output_type -> fermata.v1.Event
+	116, // 274: fermata.v1.Registry.Return:output_type -> fermata.v1.ReturnReply
+	105, // 275: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	139, // 276: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	140, // 277: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	143, // 278: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	145, // 279: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	147, // 280: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	76,  // 281: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	78,  // 282: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	91,  // 283: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	81,  // 284: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	15,  // 285: fermata.v1.Node.ProbeStorage:output_type -> fermata.v1.StorageProbe
+	124, // 286: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	126, // 287: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	150, // 288: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	152, // 289: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	154, // 290: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	160, // 291: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	162, // 292: fermata.v1.Node.StayRound:output_type -> fermata.v1.StayRoundReply
+	172, // 293: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
+	154, // 294: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
+	154, // 295: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
+	177, // 296: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
+	179, // 297: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
+	179, // 298: fermata.v1.Partner.StreamPart:output_type -> fermata.v1.KeepPartReply
+	180, // 299: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
+	183, // 300: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
+	183, // 301: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
+	229, // [229:302] is the sub-list for method output_type
+	156, // [156:229] is the sub-list for method input_type
+	156, // [156:156] is the sub-list for extension type_name
+	156, // [156:156] is the sub-list for extension extendee
+	0,   // [0:156] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -15119,8 +15428,8 @@ func file_fermata_proto_init() {
 	if File_fermata_proto != nil {
 		return
 	}
-	file_fermata_proto_msgTypes[33].OneofWrappers = []any{}
-	file_fermata_proto_msgTypes[80].OneofWrappers = []any{
+	file_fermata_proto_msgTypes[35].OneofWrappers = []any{}
+	file_fermata_proto_msgTypes[83].OneofWrappers = []any{
 		(*Event_Cluster)(nil),
 		(*Event_Checkpoint)(nil),
 		(*Event_Restart)(nil),
@@ -15133,7 +15442,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   179,
+			NumMessages:   184,
 			NumExtensions: 0,
 			NumServices:   6,
 		},

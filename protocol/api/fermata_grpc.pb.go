@@ -39,6 +39,7 @@ const (
 	Operator_CancelCheckpoint_FullMethodName = "/fermata.v1.Operator/CancelCheckpoint"
 	Operator_ListCheckpoints_FullMethodName  = "/fermata.v1.Operator/ListCheckpoints"
 	Operator_GetCheckpoint_FullMethodName    = "/fermata.v1.Operator/GetCheckpoint"
+	Operator_GetImage_FullMethodName         = "/fermata.v1.Operator/GetImage"
 	Operator_VerifyCheckpoint_FullMethodName = "/fermata.v1.Operator/VerifyCheckpoint"
 	Operator_DeleteCheckpoint_FullMethodName = "/fermata.v1.Operator/DeleteCheckpoint"
 	Operator_DrainCheckpoint_FullMethodName  = "/fermata.v1.Operator/DrainCheckpoint"
@@ -101,6 +102,8 @@ type OperatorClient interface {
 	CancelCheckpoint(ctx context.Context, in *CancelCheckpointRequest, opts ...grpc.CallOption) (*CancelCheckpointReply, error)
 	ListCheckpoints(ctx context.Context, in *ListCheckpointsRequest, opts ...grpc.CallOption) (*ListCheckpointsReply, error)
 	GetCheckpoint(ctx context.Context, in *GetCheckpointRequest, opts ...grpc.CallOption) (*Checkpoint, error)
+	// GetImage says what the name of a base image stands for at present.
+	GetImage(ctx context.Context, in *GetImageRequest, opts ...grpc.CallOption) (*GetImageReply, error)
 	// VerifyCheckpoint reads and verifies all data of a checkpoint.
 	VerifyCheckpoint(ctx context.Context, in *VerifyCheckpointRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
 	DeleteCheckpoint(ctx context.Context, in *DeleteCheckpointRequest, opts ...grpc.CallOption) (*DeleteCheckpointReply, error)
@@ -325,6 +328,16 @@ func (c *operatorClient) GetCheckpoint(ctx context.Context, in *GetCheckpointReq
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Checkpoint)
 	err := c.cc.Invoke(ctx, Operator_GetCheckpoint_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operatorClient) GetImage(ctx context.Context, in *GetImageRequest, opts ...grpc.CallOption) (*GetImageReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetImageReply)
+	err := c.cc.Invoke(ctx, Operator_GetImage_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -745,6 +758,8 @@ type OperatorServer interface {
 	CancelCheckpoint(context.Context, *CancelCheckpointRequest) (*CancelCheckpointReply, error)
 	ListCheckpoints(context.Context, *ListCheckpointsRequest) (*ListCheckpointsReply, error)
 	GetCheckpoint(context.Context, *GetCheckpointRequest) (*Checkpoint, error)
+	// GetImage says what the name of a base image stands for at present.
+	GetImage(context.Context, *GetImageRequest) (*GetImageReply, error)
 	// VerifyCheckpoint reads and verifies all data of a checkpoint.
 	VerifyCheckpoint(*VerifyCheckpointRequest, grpc.ServerStreamingServer[Event]) error
 	DeleteCheckpoint(context.Context, *DeleteCheckpointRequest) (*DeleteCheckpointReply, error)
@@ -856,6 +871,9 @@ func (UnimplementedOperatorServer) ListCheckpoints(context.Context, *ListCheckpo
 }
 func (UnimplementedOperatorServer) GetCheckpoint(context.Context, *GetCheckpointRequest) (*Checkpoint, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetCheckpoint not implemented")
+}
+func (UnimplementedOperatorServer) GetImage(context.Context, *GetImageRequest) (*GetImageReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetImage not implemented")
 }
 func (UnimplementedOperatorServer) VerifyCheckpoint(*VerifyCheckpointRequest, grpc.ServerStreamingServer[Event]) error {
 	return status.Error(codes.Unimplemented, "method VerifyCheckpoint not implemented")
@@ -1174,6 +1192,24 @@ func _Operator_GetCheckpoint_Handler(srv interface{}, ctx context.Context, dec f
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(OperatorServer).GetCheckpoint(ctx, req.(*GetCheckpointRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Operator_GetImage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetImageRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).GetImage(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_GetImage_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).GetImage(ctx, req.(*GetImageRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1665,6 +1701,10 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetCheckpoint",
 			Handler:    _Operator_GetCheckpoint_Handler,
+		},
+		{
+			MethodName: "GetImage",
+			Handler:    _Operator_GetImage_Handler,
 		},
 		{
 			MethodName: "DeleteCheckpoint",

@@ -8,7 +8,8 @@ func forViewers(method string) bool {
 	name, ofOperators := strings.CutPrefix(method, "/fermata.v1.Operator/")
 	switch name {
 	case "ListClusters", "GetCluster", "ListCheckpoints", "GetCheckpoint", "ListNodes", "GetNode", "ReadHistory",
-		"ListOperations", "GetOperation", "ListInjections", "Console", "Screenshot", "GetRevocations", "Browse":
+		"ListOperations", "GetOperation", "ListInjections", "Console", "Screenshot", "GetRevocations", "Browse",
+		"GetImage":
 		return ofOperators
 	}
 	return false

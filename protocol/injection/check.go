@@ -1,6 +1,7 @@
 package injection
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"strings"
@@ -61,6 +62,12 @@ func problemOf(f *api.Fault) string {
 		return "at most " + decimal[uint64](MaxBits) + " bits can be flipped"
 	case f.GetMemory() != nil && f.GetMemory().GetStart()+f.GetMemory().GetBytes() <= f.GetMemory().GetStart():
 		return "the range of memory is empty or too large"
+	case !slices.Contains([]string{"", TearPrefix, TearWrites, TearSectors, TearAny}, f.GetTear()):
+		return `"tear" must be prefix, writes, sectors or any`
+	case f.GetTorn() && f.GetTear() != "":
+		return `"torn" and "tear" exclude each other`
+	case f.GetKind() == DiskError && problemOfSample(f) != "":
+		return problemOfSample(f)
 	case f.GetKind() == DiskSlow && f.GetBytesPerSecond() == 0 && f.GetIops() == 0:
 		return `it needs "rate" or "iops"`
 	case len(f.GetTo()) > 0 && f.GetShape() != "":
@@ -70,6 +77,11 @@ func problemOf(f *api.Fault) string {
 	case f.GetOneWay() && (f.GetShape() == Bridge || f.GetShape() == Ring):
 		return "the shape " + f.GetShape() + " has no direction"
 	}
+	if f.GetWrites() != "" {
+		if _, err := ParseWrites(f.GetWrites()); err != nil {
+			return err.Error()
+		}
+	}
 	for _, list := range [][]string{f.GetGuests(), f.GetTo()} {
 		sorted := slices.Sorted(slices.Values(list))
 		for i := 1; i < len(sorted); i++ {
@@ -77,6 +89,17 @@ func problemOf(f *api.Fault) string {
 				return "guest " + text.Shown(text.Clip(sorted[i], 64)) + " is named twice"
 			}
 		}
+	}
+	return ""
+}
+
+// problemOfSample checks the keys with which a disk-error strikes only some requests.
+func problemOfSample(f *api.Fault) string {
+	switch requests := float64(max(f.GetCount(), 1)) / cmp.Or(f.GetProbability(), 1); {
+	case f.GetIo() == "flush" && (f.GetSkip() > 0 || requests > 1 || f.GetCount() > 0):
+		return "QEMU can fail all flushes, but not only some"
+	case float64(f.GetSkip())+math.Round(requests) > MaxRequests:
+		return `"skip" + "count" / "probability" must be at most ` + decimal[uint64](MaxRequests)
 	}
 	return ""
 }

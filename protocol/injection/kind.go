@@ -32,12 +32,28 @@ const (
 	DiskError = "disk-error"
 	DiskStall = "disk-stall"
 	DiskSlow  = "disk-slow"
+
+	Freeze     = "freeze"
+	DiskWatch  = "disk-watch"
+	LoseWrites = "lose-writes"
+)
+
+// The ways in which a power cut tears unflushed writes. Each says what survives.
+const (
+	TearPrefix  = "prefix"  // the oldest writes
+	TearWrites  = "writes"  // each whole write, or nothing of it
+	TearSectors = "sectors" // each sector, or not
+	TearAny     = "any"     // one of these three ways
 )
 
 // The limits of a fault.
 const (
 	MaxTime = 24 * time.Hour // for which it lasts
 	MaxBits = 4096           // that it flips in one guest
+	// MaxRequests bounds skip + count / probability of a disk-error. QEMU needs a rule for each of these requests.
+	MaxRequests = 500
+	// MaxWrites bounds the unflushed writes that a power cut keeps for one guest.
+	MaxWrites = 1024
 )
 
 // Place is where a fault strikes.
@@ -59,7 +75,7 @@ type Kind struct {
 	Takes   []string // keys that it may have, besides guests and seed
 }
 
-// Lasts reports whether a fault of this kind has a duration. The others happen once, and leave nothing to undo.
+// Lasts reports whether a fault of this kind needs a duration. Without one, a fault happens once, and is not undone.
 func (k Kind) Lasts() bool { return slices.Contains(k.Needs, "for") }
 
 // Has reports whether a fault of this kind may have the key.
@@ -83,15 +99,18 @@ func Kinds() []Kind {
 		kind(Corrupt, Wire, "for", match+sample, "flip a bit in frames"),
 		kind(Bandwidth, Wire, "for rate", match, "limit the speed of each link"),
 		kind(Kill, Guest, "guests for", "", "stop at once; boot when the fault ends"),
-		kind(PowerCut, Guest, "guests for", "after torn", "kill, and lose unflushed writes"),
+		kind(PowerCut, Guest, "guests for", "after torn tear keep-writes", "kill, and lose unflushed writes"),
 		kind(Pause, Guest, "guests for", "", "stop; continue when the fault ends"),
+		kind(Freeze, Guest, "guests for", "", "pause, but let the clocks run"),
 		kind(Slow, Guest, "guests for speed", "", "run for only a share of the time"),
 		kind(Reset, Guest, "guests", "", "press the reset button"),
 		kind(Flip, Guest, "guests", "count memory", "flip bits of memory"),
-		kind(Clock, Guest, "guests step", "", "step the clock, through the guest agent"),
-		kind(DiskError, Disk, "guests for", "disk io", "fail requests with EIO"),
+		kind(Clock, Guest, "guests step", "for", "step the clock, through the guest agent"),
+		kind(DiskError, Disk, "guests for", sample+"disk io", "fail requests with EIO"),
 		kind(DiskStall, Disk, "guests for", "disk io", "keep requests until the fault ends"),
 		kind(DiskSlow, Disk, "guests for", "disk io rate iops", "limit the speed of disks"),
+		kind(DiskWatch, Disk, "guests for", "", "record writes for later power cuts"),
+		kind(LoseWrites, Disk, "guests writes", "", "choose what a power cut has lost"),
 	}
 }
 

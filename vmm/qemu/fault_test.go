@@ -234,7 +234,7 @@ func TestFault_GuestSees(t *testing.T) {
 			t.Parallel() // the guest mostly waits for its timer
 			v := newVictim(t, drive)
 			v.boot()
-			steps := []func(*victim){seesErrors, waitsForAStall, waitsForALimit}
+			steps := []func(*victim){seesErrors, seesSomeErrors, waitsForAStall, waitsForALimit}
 			if drive == disk.VirtioBlock {
 				steps = append(steps, checkpointsDuringFaults, recoversWithoutUs)
 			}
@@ -264,6 +264,23 @@ func seesErrors(v *victim) {
 	}
 }
 
+func seesSomeErrors(v *victim) {
+	b := v.begin(disk.Fault{Effect: disk.Fail, Sample: disk.Sample{Skip: 1, Count: 2}})
+	for i, what := range []byte{orderWrite, orderWrite, orderRead, orderWrite, orderRead} {
+		v.try(what, 2, i != 1 && i != 2)
+	}
+	if got := v.hits(b); got != 2 {
+		v.t.Errorf("%d hits, want 2", got)
+	}
+	v.end(b)
+
+	b = v.begin(disk.Fault{Effect: disk.Fail, IO: disk.Reads, Sample: disk.Sample{Skip: 1}})
+	for i, what := range []byte{orderWrite, orderRead, orderRead, orderWrite, orderRead} {
+		v.try(what, 2, i != 2 && i != 4)
+	}
+	v.end(b)
+}
+
 func waitsForAStall(v *victim) {
 	for _, c := range []struct {
 		io           disk.IO
@@ -285,9 +302,17 @@ func waitsForALimit(v *victim) {
 	v.try(orderWrite, 4, true)
 	v.try(orderRead, 0, true)
 	v.order(orderWrite, 5)
-	v.wantWaiting(b, 2)
+	v.wantWaiting(b, 1)
 	v.end(b)
 	v.wantAnswer(true)
+
+	b = v.begin(disk.Fault{Effect: disk.Slow, BytesPerSecond: 1 << 20, IOPS: 100})
+	v.try(orderWrite, 4, true)
+	v.try(orderWrite, 5, true)
+	if hits := v.hits(b); hits != 0 {
+		v.t.Errorf("a limit that was not reached has %d hits", hits)
+	}
+	v.end(b)
 }
 
 func checkpointsDuringFaults(v *victim) {

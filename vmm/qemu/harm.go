@@ -35,6 +35,23 @@ func (m *Machine) Reset(ctx context.Context) error {
 	})
 }
 
+// RealTime reads the machine's real-time clock.
+func (m *Machine) RealTime(ctx context.Context) (time.Time, error) {
+	var tm struct { // struct tm of ctime(3)
+		Year   int `json:"tm_year"`
+		Month  int `json:"tm_mon"`
+		Day    int `json:"tm_mday"`
+		Hour   int `json:"tm_hour"`
+		Minute int `json:"tm_min"`
+		Second int `json:"tm_sec"`
+	}
+	arguments := map[string]string{"path": "/machine", "property": "rtc-time"}
+	if err := m.monitor.Execute(ctx, "qom-get", arguments, &tm); err != nil {
+		return time.Time{}, fmt.Errorf("read the clock of guest %s: %w", m.Name(), err)
+	}
+	return time.Date(1900+tm.Year, time.Month(tm.Month+1), tm.Day, tm.Hour, tm.Minute, tm.Second, 0, time.UTC), nil
+}
+
 // RAM returns the parts of Memory that the guest sees, in the order of their addresses.
 func (m *Machine) RAM(ctx context.Context) ([]vmm.Span, error) {
 	spans, err := ramblock.Spans(ctx, m.monitor, m.devices.Memory)

@@ -3,10 +3,12 @@ package qemu_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"math/rand/v2"
 	"testing"
 
 	"fermata/imageio/extent"
+	"fermata/vmm"
 	"fermata/vmm/qemu/disk"
 	"fermata/vmm/qemu/writelog"
 )
@@ -47,7 +49,8 @@ func wantPages(t *testing.T, content []byte, values ...byte) {
 func TestCutPower(t *testing.T) {
 	v := newVictim(t, disk.VirtioBlock)
 	for _, step := range []func(*victim){
-		losesUnflushedWrites, dropsAWatch, losesStalledWrites, tearsWrites, survivesAnInterruption,
+		losesUnflushedWrites, dropsAWatch, losesStalledWrites, tearsWrites, survivesAnInterruption, recordsAcrossCuts,
+		cutsAgain,
 	} {
 		v.io("write -P 1 1M 1M")
 		step(v)
@@ -141,4 +144,45 @@ func survivesAnInterruption(v *victim) {
 	v.end(b)
 	content, _ := v.checkpoint(nothing, nothing)
 	wantPages(v.t, content, 9, 10, 1)
+}
+
+// recordsAcrossCuts loses writes that precede their power cuts, whatever other faults come and go.
+func recordsAcrossCuts(v *victim) {
+	record := v.begin(disk.Fault{Effect: disk.Record})
+	v.end(v.begin(disk.Fault{Effect: disk.Stall}))
+	for range 2 {
+		v.io("write -P 11 1M 4k")
+		v.end(v.begin(disk.Fault{Effect: disk.Watch}))
+		b := v.begin(disk.Fault{Effect: disk.Watch})
+		v.wantLoss(writelog.Loss{Unflushed: 1, Writes: 1, Bytes: 4096})
+		v.end(b)
+	}
+	v.end(record)
+	content, _ := v.checkpoint(nothing, nothing)
+	wantPages(v.t, content, 1, 1)
+}
+
+func cutsAgain(v *victim) {
+	ctx, disks := v.t.Context(), v.Disks()
+	b := v.begin(disk.Fault{Effect: disk.Watch})
+	v.io("write -P 2 1024k 4k", "flush", "write -P 3 1024k 8k", "write -P 4 1028k 8k")
+	mark, err := disks.MarkPower(ctx, "data")
+	must(v.t, errors.Join(err, v.Stop(ctx)))
+	_, err = disks.Cut(ctx, mark, disk.Tear{Keep: true})
+	must(v.t, err)
+	if kept, err := disks.Kept(ctx, "data"); err != nil || len(kept) != 2 || kept[1].Off != 1028<<10 {
+		v.t.Fatalf("kept %v, %v", kept, err)
+	}
+	for survives, pages := range map[[2]bool][]byte{
+		{false, false}: {2, 1, 1}, {true, false}: {3, 3, 1}, {false, true}: {2, 4, 4}, {true, true}: {3, 4, 4},
+	} {
+		_, err := disks.Recut(ctx, "data", survives[:])
+		must(v.t, err)
+		content, _ := v.checkpoint(nothing, nothing)
+		wantPages(v.t, content, pages...)
+	}
+	v.end(b)
+	if _, err := disks.Recut(ctx, "data", []bool{true, true}); !errors.Is(err, vmm.ErrUnsupported) {
+		v.t.Errorf("after the end of the fault: %v", err)
+	}
 }

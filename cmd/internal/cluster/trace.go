@@ -62,7 +62,7 @@ or after --for.`,
 				if length > 0 {
 					defer time.AfterFunc(length, cancel).Stop()
 				}
-				stream, err := conn.Trace(ctx, &api.TraceRequest{Cluster: args[0], Network: name})
+				stream, err := conn.Trace(ctx, &api.TraceRequest{Cluster: args[0], Network: name, Struck: true})
 				if err != nil {
 					return err
 				}

@@ -54,11 +54,14 @@ func (t *Writer) Write(chunk *api.TraceChunk) error {
 			t.cards[card] = id
 		}
 		data, comment := f.GetData(), fmt.Sprintf("epoch %d", f.GetEpoch())
-		if f.GetPoint() {
+		switch {
+		case f.GetStruck() != "":
+			comment = "copy for " + f.GetStruck()
+		case f.GetPoint():
 			comment = fmt.Sprintf("cut %d: point of guest %s", f.GetEpoch(), f.GetGuest())
 			data = pointFrame(f.GetMac(), comment)
 			t.Points++
-		} else {
+		default:
 			t.Frames++
 		}
 		info := gopacket.CaptureInfo{

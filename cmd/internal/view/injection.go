@@ -30,6 +30,11 @@ type Injection struct {
 	Details []string          `json:"details,omitempty"`
 	Unknown []string          `json:"unknown,omitempty"` // nodes whose hits are missing
 
+	GuestHits  map[string]uint64 `json:"guest_hits,omitempty"` // a frame counts for both ends of its link
+	Failures   []string          `json:"failures,omitempty"`   // why it has not done all that it should
+	LostWrites uint64            `json:"lost_writes,omitempty"`
+	Unflushed  []DiskWrite       `json:"unflushed,omitempty"` // that a power cut has kept
+
 	text string
 }
 
@@ -39,12 +44,27 @@ type Link struct {
 	To   string `json:"to"`
 }
 
+// DiskWrite is a write that a guest had not flushed when its power failed.
+type DiskWrite struct {
+	Guest       string `json:"guest"`
+	Number      int    `json:"number"` // for lose-writes
+	Disk        string `json:"disk"`
+	OffsetBytes uint64 `json:"offset_bytes"`
+	Bytes       uint64 `json:"bytes"`
+}
+
 // OfInjection converts an injection of the API.
 func OfInjection(m *api.Injection) Injection {
 	d := Injection{
 		ID: m.GetId(), Cluster: m.GetCluster(), Kind: m.GetFault().GetKind(), Keys: map[string]string{}, State: "ended",
 		Begun: time.Unix(0, m.GetBegunUnixNs()).UTC(), By: m.GetBy(), Hits: m.GetHits(), Details: m.GetDetails(),
-		Unknown: m.GetUnknown(),
+		Unknown: m.GetUnknown(), GuestHits: m.GetGuestHits(), Failures: m.GetFailures(), LostWrites: m.GetLostWrites(),
+	}
+	numbers := map[string]int{}
+	for _, w := range m.GetUnflushed() {
+		numbers[w.GetGuest()]++
+		d.Unflushed = append(d.Unflushed,
+			DiskWrite{w.GetGuest(), numbers[w.GetGuest()], w.GetDisk(), w.GetOffsetBytes(), w.GetBytes()})
 	}
 	if m.GetActive() {
 		d.State = "active"

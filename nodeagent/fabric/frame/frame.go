@@ -29,7 +29,7 @@ type Frame struct {
 	// its destination is a group address or unknown.
 	Flooded bool
 	// Sender is the address of the sender's card, by which faults select frames. For a frame from
-	// another node, it is the source address. It is zero for frames from this node's uplink.
+	// another node's uplink, it is the source address. It is zero for frames from this node's uplink.
 	Sender MAC
 }
 

@@ -10,14 +10,15 @@ import (
 	"fermata/nodeagent/fabric/frame"
 )
 
-// Limits on the frames that one rule keeps for one card from one sender. Further frames are dropped. Nobody waits for
-// room, because that would hold up the sender's other links, and the markers of a cut.
-const (
-	// MaxWaiting is more than the 6 MiB that one TCP connection has in flight with the defaults of Linux (tcp(7)).
-	MaxWaiting = 16 << 20
-	// A throttled link queues the frames of one second, but at least minBacklog bytes: a few of the largest frames.
-	minBacklog = 256 << 10
-)
+// MaxWaiting limits the frames that one rule keeps for one card from one sender. It is more than the 6 MiB that one TCP
+// connection has in flight with the defaults of Linux (tcp(7)). A throttled link keeps only those of one second.
+//
+// Further frames are dropped. Nobody waits for room, because that would hold up the sender's other links, and the
+// markers of a cut.
+const MaxWaiting = 16 << 20
+
+// noticeable is the least delay that counts as a hit of Throttle.
+const noticeable = time.Millisecond
 
 // Never is the time of an event that does not come.
 const Never Time = math.MaxInt64
@@ -43,6 +44,15 @@ type Result struct {
 	Frames   []frame.Frame // for the card, in order; valid until the next call
 	Dropped  uint64        // on purpose
 	Overflow uint64        // dropped because too many frames waited
+	Hits     []Hit         // valid until the next call
+}
+
+// Hit is a frame, as it was before a rule had an effect on it.
+type Hit struct {
+	Frame  frame.Frame
+	From   string // guest
+	Rule   string // its ID
+	Action Action
 }
 
 // lane holds the frames of one sender that wait in one stage.
@@ -80,6 +90,38 @@ func (l *Line) Bytes() int { return l.bytes }
 // Next returns when Advance must be called, or Never.
 func (l *Line) Next() Time { return l.next }
 
+// Cushioned reports whether a rule forbids senders to wait for the card's guest; see Rule.Cushion.
+func (l *Line) Cushioned(now Time) bool {
+	if !l.table.Active() {
+		return false
+	}
+	l.table.mu.Lock()
+	defer l.table.mu.Unlock()
+	return l.cushion(now) != nil
+}
+
+// Overflows reports whether a cushioned card has to drop a frame, with which so many bytes would wait. It counts that.
+func (l *Line) Overflows(now Time, bytes int) bool {
+	if bytes <= MaxWaiting && !l.memory.IsHalfUsed() {
+		return false
+	}
+	l.table.mu.Lock()
+	defer l.table.mu.Unlock()
+	if s := l.cushion(now); s != nil {
+		s.Status.Overflow++
+	}
+	return true
+}
+
+func (l *Line) cushion(now Time) *stage {
+	for _, s := range l.table.stages {
+		if s.Rule.Cushion != "" && s.Rule.Cushion == l.guest && now < s.Until {
+			return s
+		}
+	}
+	return nil
+}
+
 // Pass takes a frame for the card, and may keep its bytes. It first does what Advance does.
 func (l *Line) Pass(now Time, fr frame.Frame) Result {
 	l.table.mu.Lock()
@@ -102,9 +144,10 @@ func (l *Line) Advance(now Time) Result {
 // Preconditions: Table.mu is held. The same holds for pass, strike and keep.
 func (l *Line) advance(now Time) {
 	clear(l.result.Frames)
-	l.result = Result{Frames: l.result.Frames[:0]}
-	if cap(l.result.Frames) > keepResult {
-		l.result.Frames = nil
+	clear(l.result.Hits)
+	l.result = Result{Frames: l.result.Frames[:0], Hits: l.result.Hits[:0]}
+	if max(cap(l.result.Frames), cap(l.result.Hits)) > keepResult {
+		l.result = Result{}
 	}
 	l.table.expire(now)
 	if now < l.next && l.endings == l.table.endings {
@@ -148,9 +191,15 @@ func (l *Line) pass(now Time, fr transit, after uint64) {
 func (l *Line) strike(now Time, s *stage, from string, p *Progress, fr *transit) (taken bool) {
 	r := &s.Rule
 	chosen := p.choose(r)
+	hit := func(fr frame.Frame) {
+		p.Effects++
+		s.Status.Hits++
+		l.result.Hits = append(l.result.Hits, Hit{Frame: fr, From: from, Rule: r.ID, Action: r.Action})
+	}
 	if r.Action == Reorder {
 		if i, found := l.find(s, from); found && l.lanes[i].queue.Len() > 0 {
 			overtaken := l.take(l.lanes[i])
+			hit(overtaken.Frame)
 			l.pass(now, *fr, s.Number)
 			l.pass(now, overtaken, s.Number)
 			return true
@@ -159,8 +208,9 @@ func (l *Line) strike(now Time, s *stage, from string, p *Progress, fr *transit)
 	if !chosen || r.Action == Duplicate && fr.copy {
 		return false
 	}
-	p.Hits++
-	s.Status.Hits++
+	if p.Hits++; r.Action != Reorder && r.Action != Throttle {
+		hit(fr.Frame)
+	}
 	switch r.Action {
 	case Drop:
 		l.result.Dropped++
@@ -177,18 +227,22 @@ func (l *Line) strike(now Time, s *stage, from string, p *Progress, fr *transit)
 		l.keep(s, from, *fr, now+r.Delay+Time(p.random(forEffect)%uint64(r.Jitter+1)), MaxWaiting)
 	case Throttle:
 		due := max(now, p.BusyUntil) + Time(uint64(len(fr.Data))*uint64(time.Second)/r.BytesPerSecond)
-		if l.keep(s, from, *fr, due, int(min(max(r.BytesPerSecond, minBacklog), MaxWaiting))) {
+		kept := l.keep(s, from, *fr, due, int(min(r.BytesPerSecond, MaxWaiting)))
+		if kept {
 			p.BusyUntil = due
+		}
+		if !kept || due-now >= noticeable {
+			hit(fr.Frame)
 		}
 	}
 	return true
 }
 
 // keep lets a frame wait until it is due and all earlier frames of its lane have gone. It returns false if it has
-// dropped the frame, because the lane would exceed limit or the node has no memory for it.
+// dropped the frame, because the node has no memory for it, or it and others in the lane would exceed limit.
 func (l *Line) keep(s *stage, from string, fr transit, due Time, limit int) bool {
 	w := l.lane(s, from)
-	if w.queue.Bytes()+fr.Cost() > limit || !l.memory.HasRoomForFaults() {
+	if w.queue.Len() > 0 && w.queue.Bytes()+fr.Cost() > limit || !l.memory.HasRoomForFaults() {
 		s.Status.Overflow++
 		l.result.Overflow++
 		return false

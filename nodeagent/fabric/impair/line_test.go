@@ -6,6 +6,7 @@ import (
 	"encoding/gob"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"testing"
@@ -182,8 +183,12 @@ func TestRule_EndsAtItsDeadline(t *testing.T) {
 		r.got = nil
 		r.send("a", 2)
 		r.expect(string(action), 2, 3)
-		if s := r.table.Read(r.now, "0"); *s != (Status{Hits: 1}) {
-			t.Errorf("%s: %+v, want an ended rule with one hit", action, s)
+		want := Status{Hits: 1}
+		if action == Reorder { // nothing has overtaken its frame
+			want.Hits = 0
+		}
+		if s := r.table.Read(r.now, "0"); *s != want {
+			t.Errorf("%s: %+v, want %+v", action, s, want)
 		}
 		r.expectNoTrace()
 	}
@@ -251,6 +256,25 @@ func TestThrottle_PacesEachLink(t *testing.T) {
 	r.expectNoTrace()
 }
 
+func TestReport_CountsEffectsForBothEnds(t *testing.T) {
+	for name, test := range map[string]struct {
+		rule Rule
+		want map[string]uint64
+	}{
+		"drop":         {Rule{Action: Drop}, map[string]uint64{"a": 3, "b": 1, "c": 4}},
+		"reorder":      {Rule{Action: Reorder, Delay: ms}, map[string]uint64{"a": 1, "c": 1}},
+		"a fast link":  {Rule{Action: Throttle, BytesPerSecond: 1 << 30}, nil},
+		"a tight link": {Rule{Action: Throttle, BytesPerSecond: 150_000}, map[string]uint64{"a": 2, "c": 2}},
+	} {
+		r := newRig(t, test.rule)
+		r.send("a", 3)
+		r.send("b", 1)
+		if got := r.table.Report(r.now, "0", false); !maps.Equal(got.Guests, test.want) || got.Hits != test.want["c"] {
+			t.Errorf("%s: %+v, want %v", name, got, test.want)
+		}
+	}
+}
+
 func TestStages_AddUpAndKeepOrder(t *testing.T) {
 	r := newRig(t, Rule{Action: Delay, Delay: 10 * ms}, Rule{Action: Delay, Delay: 20 * ms})
 	r.send("a", 1)
@@ -280,7 +304,7 @@ func TestLine_BoundsWaitingFrames(t *testing.T) {
 	}{
 		"a link":           {Rule{Action: Hold}, 1 << 30, [2]int{MaxWaiting >> 16, 1}},
 		"a throttled link": {Rule{Action: Throttle, BytesPerSecond: 1 << 20}, 1 << 30, [2]int{16, 1}},
-		"a very slow link": {Rule{Action: Throttle, BytesPerSecond: 1}, 1 << 30, [2]int{4, 1}},
+		"a very slow link": {Rule{Action: Throttle, BytesPerSecond: 1}, 1 << 30, [2]int{1, 1}},
 		"the node":         {Rule{Action: Hold}, 4 << 20, [2]int{16, 0}},
 	} {
 		r := newRig(t, test.rule)

@@ -71,6 +71,10 @@ type Rule struct {
 
 	Delay, Jitter  time.Duration
 	BytesPerSecond uint64
+
+	// Cushion names a guest that a fault keeps from taking its frames. Its senders never wait for it: up to MaxWaiting
+	// bytes wait in the queue of each card, and further frames are dropped. Such a rule needs no Cards.
+	Cushion string
 }
 
 // check returns ErrRefused if the rule makes no sense.

@@ -15,8 +15,22 @@ const MaxRules = 1024
 // Status says what a rule has done.
 type Status struct {
 	Active   bool
-	Hits     uint64 // frames
-	Overflow uint64 // frames among them that were dropped, because too many waited
+	Hits     uint64 // frames on which it has had an effect
+	Overflow uint64 // frames that were dropped, because too many waited
+}
+
+// Report is a Status with the hits by guest. Each counts for both ends of its link.
+type Report struct {
+	Status
+	Guests map[string]uint64
+}
+
+// Summary returns the Status of a report, or nil if there is none.
+func (r *Report) Summary() *Status {
+	if r == nil {
+		return nil
+	}
+	return &r.Status
 }
 
 // Table holds the rules of a cluster. A rule ends at its deadline, but stays in the table until End is called. The zero
@@ -50,7 +64,8 @@ type RuleState struct {
 // Progress is the state of a rule on one link.
 type Progress struct {
 	Seed          uint64
-	Matched, Hits uint64
+	Matched, Hits uint64   // frames; the rule has chosen the latter
+	Effects       uint64   // as Status.Hits
 	BusyUntil     Time     // Throttle: when the last frame will have passed
 	Fragmented    []uint32 // IDs of matching datagrams whose last fragment has not come yet
 }
@@ -92,19 +107,14 @@ func (t *Table) Begin(now Time, r Rule) error {
 }
 
 // Read returns the status of a rule, or nil if the table does not have it.
-func (t *Table) Read(now Time, id string) *Status {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.expire(now)
-	if i := t.index(id); i >= 0 {
-		return new(t.stages[i].Status)
-	}
-	return nil
-}
+func (t *Table) Read(now Time, id string) *Status { return t.Report(now, id, false).Summary() }
 
 // End ends and removes a rule. It returns its last status, or nil if the table does not have it. The caller must then
 // call Advance on all lines.
-func (t *Table) End(now Time, id string) *Status {
+func (t *Table) End(now Time, id string) *Status { return t.Report(now, id, true).Summary() }
+
+// Report is Read or, with end, End. It says more than they do.
+func (t *Table) Report(now Time, id string, end bool) *Report {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	i := t.index(id)
@@ -112,10 +122,20 @@ func (t *Table) End(now Time, id string) *Status {
 		return nil
 	}
 	s := t.stages[i]
-	s.Until = now
-	t.expire(now)
-	t.stages = slices.Delete(t.stages, i, i+1)
-	return new(s.Status)
+	if end {
+		s.Until = now
+	}
+	if t.expire(now); end {
+		t.stages = slices.Delete(t.stages, i, i+1)
+	}
+	r := &Report{Status: s.Status, Guests: map[string]uint64{}}
+	for link, p := range s.Links {
+		if p.Effects > 0 {
+			r.Guests[link.From] += p.Effects
+			r.Guests[link.To] += p.Effects
+		}
+	}
+	return r
 }
 
 // Expire ends all rules as if their time were up. The caller must then call Advance on all lines.

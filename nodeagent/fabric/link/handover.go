@@ -19,7 +19,8 @@ type SenderState struct {
 // Pending is a record that the peer has not acknowledged.
 type Pending struct {
 	Epoch, Network uint64
-	Data           []byte // empty for a marker
+	Data           []byte    // empty for a marker
+	Sender         frame.MAC // zero unless it differs from the source address
 }
 
 // Freeze ends the link's connection and returns its state. Only Close may follow.
@@ -32,7 +33,11 @@ func (l *Sender) Freeze() SenderState {
 	defer l.mu.Unlock()
 	s := SenderState{Address: l.address, Number: l.cfg.Number, First: l.first, Fresh: l.fresh, Marked: l.marked, Connects: l.connects}
 	for _, r := range l.queue.All() {
-		s.Queue = append(s.Queue, Pending{Epoch: r.epoch, Network: r.network, Data: r.payload()})
+		p := Pending{Epoch: r.epoch, Network: r.network, Data: r.payload()}
+		if r.kind == recordSigned {
+			p.Sender = r.record().frame().Sender
+		}
+		s.Queue = append(s.Queue, p)
 	}
 	return s
 }
@@ -44,13 +49,14 @@ func ResumeSender(cfg Config, s SenderState) (*Sender, error) {
 	l, ctx := newSender(cfg)
 	l.first, l.fresh, l.connects = s.First, s.Fresh, s.Connects
 	for _, p := range s.Queue {
-		r := record{kind: recordFrame, epoch: p.Epoch, network: p.Network, payload: p.Data}
+		fr := frame.Frame{Data: p.Data, Epoch: p.Epoch, Sender: p.Sender}
 		if len(p.Data) == 0 {
-			r.kind = recordMarker
-		} else if err := frame.Check(frame.Frame{Data: p.Data}); err != nil {
+			l.push(record{kind: recordMarker, epoch: p.Epoch})
+		} else if err := frame.Check(fr); err != nil {
 			return nil, fmt.Errorf("resume link to node %s: %w", cfg.To, err)
+		} else {
+			l.push(recordOf(p.Network, fr))
 		}
-		l.push(r)
 	}
 	go l.run(ctx)
 	return l, nil

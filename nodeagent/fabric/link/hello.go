@@ -92,8 +92,11 @@ type reply struct {
 	status Status
 	last   uint64 // with Welcome: last sequence number processed
 	from   string // the replying node
-	reason string // with any other status: an explanation for the log
+	reason string // with any other status: an explanation for the log; with Welcome: wantsSigned or nothing
 }
+
+// wantsSigned in a welcome says that the receiver knows signed records. Senders that do not know them ignore it.
+const wantsSigned = "signed"
 
 func (h Hello) encode() []byte {
 	b := make([]byte, 0, 256)

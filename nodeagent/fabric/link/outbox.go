@@ -86,6 +86,7 @@ type outbox struct {
 	err    error  // of the first write that failed
 	socket *socket
 	prompt *prompt.Socket
+	signs  bool // the peer takes signed records
 }
 
 // newOutbox takes over all writing to a connection that Transport.dial has made.
@@ -108,7 +109,14 @@ const tlsRecord = 16 << 10
 // collect encrypts records, without sending them. It is the only use of their buffers.
 func (o *outbox) collect(records []queued) error {
 	for _, r := range records {
-		if encoded := r.buffer.Bytes; len(encoded) >= tlsRecord/4 { // a copy would cost more than a TLS record
+		encoded := r.buffer.Bytes
+		if r.kind == recordSigned && !o.signs {
+			plain := r.record()
+			plain.kind, plain.payload = recordFrame, r.payload()
+			header := plain.header()
+			encoded = append(header[:], plain.payload...)
+		}
+		if len(encoded) >= tlsRecord/4 { // a copy would cost more than a TLS record
 			o.flush()
 			o.write(encoded)
 		} else {

@@ -290,7 +290,7 @@ func (r *Receiver) Receive(ctx context.Context, c *Caller) error {
 	if doubtful > 0 {
 		r.cluster.GiveUp(r, doubtful)
 	}
-	welcome := reply{status: Welcome, last: l.last, from: c.node}
+	welcome := reply{status: Welcome, last: l.last, from: c.node, reason: wantsSigned}
 	if _, err := c.conn.Write(append(welcome.encode(), r.firstAnswer()...)); err != nil {
 		return fmt.Errorf("send welcome: %w", err)
 	}
@@ -351,18 +351,17 @@ func (r *Receiver) process(records []record, sequence uint64) (int, error) {
 		return 0, fmt.Errorf("%s %d after record %d: %w", first.kind, first.sequence, sequence-1, frame.ErrMalformed)
 	case first.kind == recordMarker:
 		return 1, r.cluster.TakeMarker(r, first.epoch)
-	case first.kind != recordFrame:
+	case !first.kind.isFrame():
 		return 0, fmt.Errorf("got a %s, want a frame or a marker: %w", first.kind, frame.ErrMalformed)
 	case !borrows:
-		fr := frame.Frame{Data: first.payload, Epoch: first.epoch}
-		return 1, r.cluster.TakeFrame(r, first.network, fr.Clone())
+		return 1, r.cluster.TakeFrame(r, first.network, first.frame().Clone())
 	}
 	r.run = r.run[:0]
 	for i, rec := range records {
-		if rec.kind != recordFrame || rec.network != first.network || rec.sequence != sequence+uint64(i) {
+		if !rec.kind.isFrame() || rec.network != first.network || rec.sequence != sequence+uint64(i) {
 			break
 		}
-		r.run = append(r.run, frame.Frame{Data: rec.payload, Epoch: rec.epoch})
+		r.run = append(r.run, rec.frame())
 	}
 	return len(r.run), borrower.BorrowFrames(r, first.network, r.run)
 }

@@ -26,6 +26,10 @@ import (
 //	ack     0                    of the last        0               0
 //	                             record processed
 //	hold    14 a flow            0                  0               0
+//	signed  that of a frame + 6  as in a frame
+//
+// A signed record is a frame whose source address is not that of its sender's card, which follows
+// it. A peer whose welcome does not ask for them gets a plain frame.
 //
 // Sequence numbers belong to a link, not to a connection; see Hello. The payload of a hold lists
 // all flows that the sender must hold back from now on, each as a NetworkID and an address. The
@@ -43,7 +47,8 @@ const (
 	recordAck    recordType = 3
 	// recordHold asks the sender to hold back the frames for some addresses, because their
 	// guests take them more slowly than they arrive.
-	recordHold recordType = 4
+	recordHold   recordType = 4
+	recordSigned recordType = 5
 )
 
 func (t recordType) String() string {
@@ -56,6 +61,8 @@ func (t recordType) String() string {
 		return "ack"
 	case recordHold:
 		return "hold"
+	case recordSigned:
+		return "signed frame"
 	default:
 		return fmt.Sprintf("type %d", uint8(t))
 	}
@@ -75,6 +82,19 @@ type record struct {
 	epoch    uint64
 	network  uint64
 	payload  []byte
+}
+
+// signatureLen is the length of the card's address in a signed record.
+const signatureLen = len(frame.MAC{})
+
+func (t recordType) isFrame() bool { return t == recordFrame || t == recordSigned }
+
+// frame decodes a record whose kind is a frame.
+func (r record) frame() frame.Frame {
+	if end := len(r.payload) - signatureLen; r.kind == recordSigned {
+		return frame.Frame{Data: r.payload[:end:end], Epoch: r.epoch, Sender: frame.MAC(r.payload[end:])}
+	}
+	return frame.Frame{Data: r.payload, Epoch: r.epoch, Sender: frame.Source(r.payload)}
 }
 
 // Cost returns the memory that the record occupies in a queue, in bytes.
@@ -176,6 +196,10 @@ func decodeHeader(h [recordHeader]byte) (record, int, error) {
 	case recordFrame:
 		if length < frame.Min || length > frame.Max {
 			return record{}, 0, fmt.Errorf("frame of %d bytes, want %d to %d: %w", length, frame.Min, frame.Max, frame.ErrMalformed)
+		}
+	case recordSigned:
+		if n := int(length) - signatureLen; n < frame.Min || n > frame.Max {
+			return record{}, 0, fmt.Errorf("signed frame of %d bytes: %w", length, frame.ErrMalformed)
 		}
 	case recordMarker, recordAck:
 		if length != 0 || rec.network != 0 {

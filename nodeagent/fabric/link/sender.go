@@ -7,6 +7,7 @@ package link
 import (
 	"context"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -72,6 +73,7 @@ type Sender struct {
 	sent      int                 // guarded by mu; how many records of queue were sent on conn
 	fresh     uint64              // guarded by mu; lowest sequence number never sent on any connection
 	closed    bool                // guarded by mu
+	signs     bool                // guarded by mu; the peer's last welcome has asked for signed records
 	held      map[frame.Flow]bool // guarded by mu; flows that the peer wants held back
 	room      frame.Signal        // guarded by mu; raised when the queue may take more
 	more      frame.Signal        // guarded by mu; raised when there are more records to send
@@ -93,7 +95,20 @@ type queued struct {
 	buffer         *buffer.Buffer // the encoded record
 }
 
-func (q queued) payload() []byte { return q.buffer.Bytes[recordHeader:] }
+// record returns the record as it is encoded.
+func (q queued) record() record {
+	return record{
+		kind: q.kind, sequence: q.sequence, epoch: q.epoch, network: q.network, payload: q.buffer.Bytes[recordHeader:],
+	}
+}
+
+// payload returns the bytes of the frame, without a signature.
+func (q queued) payload() []byte {
+	if q.kind == recordSigned {
+		return q.record().frame().Data
+	}
+	return q.buffer.Bytes[recordHeader:]
+}
 
 // Cost returns the memory that the record occupies in a queue, in bytes.
 func (q queued) Cost() int { return frame.Cost(q.payload()) }
@@ -222,8 +237,17 @@ func (l *Sender) accept(network uint64, fr frame.Frame) bool {
 	if fr.Epoch == frame.Colourless {
 		fr.Epoch = l.marked
 	}
-	l.push(record{kind: recordFrame, network: network, epoch: fr.Epoch, payload: fr.Data})
+	l.push(recordOf(network, fr))
 	return true
+}
+
+// recordOf signs a frame if the peer could not tell its sender otherwise.
+func recordOf(network uint64, fr frame.Frame) record {
+	r := record{kind: recordFrame, network: network, epoch: fr.Epoch, payload: fr.Data}
+	if fr.Sender != (frame.MAC{}) && fr.Sender != frame.Source(fr.Data) {
+		r.kind, r.payload = recordSigned, slices.Concat(fr.Data, fr.Sender[:])
+	}
+	return r
 }
 
 // hasRoom reports whether the queue takes fr now.
@@ -301,7 +325,7 @@ func (l *Sender) Close() (lost uint64) {
 	l.mu.Lock()
 	l.closed = true
 	for i := range l.queue.Len() {
-		if l.queue.At(i).kind == recordFrame {
+		if l.queue.At(i).kind.isFrame() {
 			lost++
 		}
 	}

@@ -93,8 +93,11 @@ func (l *Sender) connect(ctx context.Context, address string) (_ net.Conn, last 
 	}
 	// The function may still run when connect returns, so conn must not change.
 	release := context.AfterFunc(ctx, func() { hangUp(conn) })
-	last, err = exchange(conn, h)
+	welcome, err := exchange(conn, h)
 	if err == nil {
+		l.mu.Lock()
+		l.signs = welcome.reason == wantsSigned
+		l.mu.Unlock()
 		err = l.readHeld(conn)
 	}
 	if !release() {
@@ -104,24 +107,24 @@ func (l *Sender) connect(ctx context.Context, address string) (_ net.Conn, last 
 		hangUp(conn)
 		return nil, 0, err
 	}
-	return conn, last, nil
+	return conn, welcome.last, nil
 }
 
 // exchange sends h and reads the reply.
-func exchange(conn net.Conn, h Hello) (last uint64, err error) {
+func exchange(conn net.Conn, h Hello) (reply, error) {
 	if _, err := conn.Write(h.encode()); err != nil {
-		return 0, fmt.Errorf("send hello: %w", err)
+		return reply{}, fmt.Errorf("send hello: %w", err)
 	}
 	re, err := readReply(conn)
 	switch {
 	case err != nil:
-		return 0, err
+		return reply{}, err
 	case re.status != Welcome:
-		return 0, fmt.Errorf("node %s answered %s: %s", re.from, re.status, re.reason)
+		return reply{}, fmt.Errorf("node %s answered %s: %s", re.from, re.status, re.reason)
 	case re.from != h.To:
-		return 0, fmt.Errorf("node %s answered instead of node %s", re.from, h.To)
+		return reply{}, fmt.Errorf("node %s answered instead of node %s", re.from, h.To)
 	}
-	return re.last, nil
+	return re, nil
 }
 
 // readHeld reads the flows that the peer wants held back, which follow its welcome. The sender must
@@ -171,6 +174,9 @@ func (l *Sender) suspend() {
 // writeRecords sends queued records until the connection or ctx ends.
 func (l *Sender) writeRecords(ctx context.Context, conn net.Conn, dead <-chan struct{}) error {
 	out := newOutbox(conn)
+	l.mu.Lock()
+	out.signs = l.signs
+	l.mu.Unlock()
 	for {
 		batch, more := l.unsent(out)
 		if more == nil {

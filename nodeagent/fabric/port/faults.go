@@ -42,11 +42,31 @@ func (p *Port) impair(fr frame.Frame) (_ frame.Frame, single bool) {
 	return frame.Frame{}, false
 }
 
-// ApplyFaults queues the frames that faults no longer keep. It must be called when a rule was ended before its time.
+// ApplyFaults queues the frames that faults no longer keep. It must be called when a rule was ended before its time,
+// and when a cushion has begun.
 func (p *Port) ApplyFaults() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.applyFaults()
+	if p.applyFaults(); p.cushioned() {
+		p.letGo(func(heldFlow) bool { return true })
+		p.room.Raise()
+	}
+}
+
+// cushioned reports whether nobody may wait for room in the queue; see impair.Rule.Cushion.
+//
+// Preconditions: mu is held.
+func (p *Port) cushioned() bool { return p.line.Cushioned(Now()) }
+
+// absorb takes a frame for a cushioned guest whose queue has no room, or drops it.
+//
+// Preconditions: mu is held.
+func (p *Port) absorb(fr frame.Frame) {
+	if p.line.Overflows(Now(), p.waiting()+fr.Cost()) {
+		p.drop(fr, &p.Counters.FaultOverflow)
+	} else {
+		p.accept(fr)
+	}
 }
 
 // applyFaults is ApplyFaults for callers that hold mu.
@@ -61,6 +81,9 @@ func (p *Port) applyFaults() {
 func (p *Port) noteResult(r impair.Result) []frame.Frame {
 	p.Counters.Fault.Add(r.Dropped)
 	p.Counters.FaultOverflow.Add(r.Overflow)
+	for i := 0; i < len(r.Hits) && p.cfg.Struck != nil; i++ {
+		p.cfg.Struck(p, r.Hits[i])
+	}
 	if next := p.line.Next(); next != impair.Never && next != p.alarm.at {
 		if p.alarm.at = next; p.alarm.timer == nil {
 			p.alarm.timer = time.AfterFunc(next-Now(), p.ApplyFaults)

@@ -56,6 +56,8 @@ type Config struct {
 	Detached func(*Port)
 	// Relax, if set, wakes all senders that wait for room in the cluster's queues.
 	Relax func()
+	// Struck, if set, learns what faults do to frames for the guest. It must neither block nor keep their bytes.
+	Struck func(to *Port, hit impair.Hit)
 
 	Cut      *OpenCut      // the cluster's
 	Faults   *impair.Table // the cluster's; nil: there are none

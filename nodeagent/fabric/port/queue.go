@@ -2,6 +2,7 @@ package port
 
 import (
 	"slices"
+	"sync/atomic"
 
 	"fermata/nodeagent/fabric/frame"
 	"fermata/protocol/cut"
@@ -21,6 +22,10 @@ func (p *Port) Enqueue(fr frame.Frame, stop <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for !p.hasRoom(fr) {
+		if p.cushioned() {
+			p.absorb(fr)
+			return
+		}
 		if fr.Flooded && p.pace.slow {
 			p.miss(fr)
 			return
@@ -42,6 +47,9 @@ func (p *Port) EnqueueFrom(from Source, fr frame.Frame, stop <-chan struct{}) {
 	for !p.hasRoom(fr) {
 		slow := p.pace.slow
 		switch {
+		case p.cushioned():
+			p.absorb(fr)
+			return
 		case !(slow && fr.Flooded) && p.holdBack(from, fr):
 			p.accept(fr)
 			return
@@ -84,15 +92,20 @@ func (p *Port) awaitRoom(stop <-chan struct{}) bool {
 	}
 }
 
-// miss drops a frame because the guest is slow. If the frame belongs to the channel state of the
+// miss drops a frame because the guest is slow.
+//
+// Preconditions: mu is held.
+func (p *Port) miss(fr frame.Frame) { p.drop(fr, &p.Counters.Stalled) }
+
+// drop drops and counts a frame. If the frame belongs to the channel state of the
 // open cut, it is recorded nevertheless, so that the cut lacks nothing.
 //
 // Preconditions: mu is held.
-func (p *Port) miss(fr frame.Frame) {
+func (p *Port) drop(fr frame.Frame, counter *atomic.Uint64) {
 	if p.judge(fr) == cut.Record {
 		p.record(fr.Clone())
 	}
-	p.Counters.Stalled.Add(1)
+	counter.Add(1)
 }
 
 // accept sends fr to the guest or lets it wait in a queue. Every frame for the guest comes here,

@@ -152,7 +152,7 @@ func (p *Port) noteSent(fr frame.Frame) {
 func (p *Port) crowded() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.queue.Bytes()+frame.Max > p.cfg.Limits.QueueBytes
+	return p.queue.Bytes()+frame.Max > p.cfg.Limits.QueueBytes && !p.cushioned()
 }
 
 // deliver sends one frame to the guest. If the guest's socket is full, deliver waits for at most

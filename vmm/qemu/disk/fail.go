@@ -34,6 +34,7 @@ type errorRule struct {
 	Type   string     `json:"iotype"`
 	Errno  unix.Errno `json:"errno"`
 	Sector *int64     `json:"sector,omitempty"` // nil: all
+	State  int        `json:"state,omitempty"`  // 0: any
 }
 
 // failAll returns the rules by which blkdebug fails all requests of some types from the start.
@@ -44,7 +45,11 @@ func failAll(errno unix.Errno, types ...string) (rules []errorRule) {
 	return rules
 }
 
-func (r *rack) canFail(ctx context.Context, io IO) error {
+func (r *rack) canFail(ctx context.Context, f Fault) error {
+	io := f.IO
+	if err := f.Sample.check(io); err != nil {
+		return err
+	}
 	if r.failing() {
 		return fmt.Errorf("%w: another fault fails its requests", vmm.ErrDiskBusy)
 	}
@@ -58,15 +63,20 @@ func (r *rack) canFail(ctx context.Context, io IO) error {
 				vmm.ErrUnsupported, key)
 		}
 	}
-	return r.needDrivers(ctx, io.selects(Flushes))
+	return r.needDrivers(ctx, io.selects(Flushes) && f.Sample.all())
 }
 
-func (r *rack) fail(ctx context.Context, io IO) error {
+func (r *rack) fail(ctx context.Context, f Fault) error {
 	if err := r.mount(ctx); err != nil {
 		return err
 	}
 	var calls []*qmp.Call
 	node := &options{Driver: "blkdebug", Name: r.id + failing, Discard: "unmap", Image: r.ref(middle)}
+	io := f.IO
+	if !f.Sample.all() {
+		node.Errors, node.States = f.Sample.rules(io)
+		return r.do(ctx, addNode(node), switchRelay(r.id+top, node.Name))
+	}
 	if io.selects(Reads) {
 		node.Errors = failAll(unix.EIO, "read")
 	}

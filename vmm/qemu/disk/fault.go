@@ -24,6 +24,8 @@ const (
 	Slow
 	// Watch records writes and flushes, for CutPower.
 	Watch
+	// Record begins such a watch before a power cut is known, and begins it again after each.
+	Record
 )
 
 // IO selects requests by their type. The empty one selects all.
@@ -49,6 +51,7 @@ type Fault struct {
 	IO     IO
 
 	BytesPerSecond, IOPS uint64 // of Slow; 0: no limit
+	Sample               Sample // of Fail
 }
 
 // Undo makes a fault harmless without this package. EndFault is still needed to remove its nodes.
@@ -72,8 +75,14 @@ func (d *Disks) PlanFault(ctx context.Context, f Fault) (undo Undo, err error) {
 		case Stall, Slow:
 			undo.Calls = []*qmp.Call{r.setLimits(limits{})}
 		}
-		if f.watches() {
+		if f.watches() && (f.Effect != Stall || !r.hasFile(recordFile)) { // or the watch is that of Record
 			undo = Undo{append(undo.Calls, r.stopWatching()...), r.watchFiles()}
+		}
+		switch f.Effect {
+		case Watch:
+			undo.Files = append(undo.Files, r.keptFiles()...)
+		case Record:
+			undo.Files = append(undo.Files, r.path(recordFile))
 		}
 		return nil
 	})
@@ -82,18 +91,22 @@ func (d *Disks) PlanFault(ctx context.Context, f Fault) (undo Undo, err error) {
 
 // watches reports whether the fault needs a watch. A stall has one for a power cut that may follow: to put it in later
 // would let the waiting writes reach the disk unwatched.
-func (f Fault) watches() bool { return f.Effect == Watch || f.Effect == Stall && f.IO.selects(Writes) }
+func (f Fault) watches() bool {
+	return f.Effect == Watch || f.Effect == Record || f.Effect == Stall && f.IO.selects(Writes)
+}
 
 func (r *rack) check(ctx context.Context, f Fault) error {
 	switch {
-	case r.disk.ReadOnly && (f.Effect == Fail || !f.IO.selects(Reads) || f.Effect == Watch):
+	case r.disk.ReadOnly && (f.Effect == Fail || !f.IO.selects(Reads) || f.Effect == Watch || f.Effect == Record):
 		return fmt.Errorf("%w: it is read-only, so its reads can only be stalled or slowed", vmm.ErrUnsupported)
 	case !r.graph.has(r.disk.Node):
 		return fmt.Errorf("%w: this QEMU does not describe its block layer", vmm.ErrUnsupported)
 	case r.graph.reaches(r.disk.Node, served.IsClient):
 		return fmt.Errorf("%w: it is a lazy disk that is still being copied; wait for the end of that", vmm.ErrDiskBusy)
 	case f.Effect == Fail:
-		return r.canFail(ctx, f.IO)
+		return r.canFail(ctx, f)
+	case f.Effect == Record:
+		return r.needWatchDrivers(ctx)
 	case f.Effect == Watch:
 		return r.canWatch(ctx)
 	default:
@@ -120,9 +133,11 @@ func (d *Disks) BeginFault(ctx context.Context, f Fault) (since uint64, err erro
 			if since, err = r.struck(ctx, f); err != nil {
 				return err
 			}
-			return unsupported(r.fail(ctx, f.IO))
+			return unsupported(r.fail(ctx, f))
 		case Watch:
-			return unsupported(r.watchForCut(ctx))
+			return unsupported(r.watchFor(ctx, cutFile))
+		case Record:
+			return unsupported(r.watchFor(ctx, recordFile))
 		default:
 			if err := unsupported(r.holdBack(ctx, f)); err != nil {
 				return err
@@ -134,12 +149,16 @@ func (d *Disks) BeginFault(ctx context.Context, f Fault) (since uint64, err erro
 	return since, err
 }
 
-// CountFault returns the number of requests that a fault has failed, or has subjected to its limit. Those that wait
+// CountFault returns the number of requests that a fault has failed or held back. Those that wait
 // are included, and with them others that the disk is just working on. active is false if the fault has been undone.
 func (d *Disks) CountFault(ctx context.Context, f Fault, since uint64) (hits uint64, active bool, err error) {
 	err = d.withRack(ctx, f.Disk, func(r *rack) error {
 		if active = f.Effect == Fail && r.failing() || f.Effect != Fail && r.limit() != ""; !active {
 			return nil
+		}
+		if f.Effect == Slow {
+			hits, err = r.delayed(ctx, f, since)
+			return err
 		}
 		if hits, err = r.struck(ctx, f); err != nil {
 			return err
@@ -164,8 +183,11 @@ func (d *Disks) EndFault(ctx context.Context, f Fault) error {
 		case (f.Effect == Stall || f.Effect == Slow) && r.limit() != "":
 			err = r.do(ctx, r.setLimits(limits{}))
 		}
-		if err == nil && (f.Effect == Watch || f.watches() && !r.awaitsCut()) {
-			err = r.endWatching(ctx)
+		if err == nil && f.Effect == Slow {
+			err = r.do(ctx, r.timeRequests())
+		}
+		if err == nil && f.Effect != Fail {
+			err = r.release(ctx, f.Effect)
 		}
 		return errors.Join(err, r.sweep(ctx))
 	}))
@@ -179,6 +201,11 @@ type statistics struct {
 	FailedReads   uint64 `json:"failed_rd_operations"`
 	FailedWrites  uint64 `json:"failed_wr_operations"`
 	FailedFlushes uint64 `json:"failed_flush_operations"`
+
+	ReadBytes  uint64    `json:"rd_bytes"`
+	WriteBytes uint64    `json:"wr_bytes"`
+	ReadTimes  histogram `json:"rd_latency_histogram"`
+	WriteTimes histogram `json:"wr_latency_histogram"`
 }
 
 func (r *rack) statistics(ctx context.Context) (statistics, error) {
@@ -198,8 +225,12 @@ func (r *rack) statistics(ctx context.Context) (statistics, error) {
 }
 
 // struck returns how many requests of the kind that f strikes have been completed since the machine was launched.
+// For Slow, it returns their bytes.
 func (r *rack) struck(ctx context.Context, f Fault) (n uint64, err error) {
 	s, err := r.statistics(ctx)
+	if f.Effect == Slow {
+		return s.limited(f.IO).bytes, err
+	}
 	if f.Effect == Fail { // without a write cache, a failed flush is reported as a failed write
 		return s.FailedReads + s.FailedWrites + s.FailedFlushes, err
 	}

@@ -69,6 +69,7 @@ type options struct {
 	Filename string          `json:"filename,omitempty"`
 	Group    string          `json:"throttle-group,omitempty"`
 	Errors   []errorRule     `json:"inject-error,omitempty"`
+	States   []stateRule     `json:"set-state,omitempty"`
 	Interval int64           `json:"log-super-update-interval,omitempty"`
 
 	File   *options `json:"file,omitempty"`

@@ -98,7 +98,10 @@ func (r *rack) holdBack(ctx context.Context, f Fault) error {
 		l.Bytes, l.IOPS = bytes, iops
 	}
 	r.disks.faults.set(r.disks.faults.limited, r.disk.Name, true)
-	if err := r.do(ctx, r.setLimits(l)); err != nil || f.Effect == Slow {
+	if f.Effect == Slow {
+		return r.do(ctx, r.timeRequests(noticeable), r.setLimits(l))
+	}
+	if err := r.do(ctx, r.setLimits(l)); err != nil {
 		return err
 	}
 	return r.prime(ctx, f.IO)

@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
-	"slices"
 
 	"golang.org/x/sys/unix"
 
 	"fermata/vmm"
-	"fermata/vmm/qemu/writelog"
 	"fermata/vmm/qmp"
 )
 
@@ -27,16 +26,28 @@ const (
 	watch      = "-watch"
 	beforeFile = "-before"
 	logFile    = "-log"
-	cutFile    = "-cut" // empty; exists if the watch belongs to a power cut, and not only to a stall
+	cutFile    = "-cut"    // empty; exists if the watch belongs to a power cut, and not only to a stall
+	recordFile = "-record" // empty; exists during Record, even while there is no watch
 )
 
 func (r *rack) watchFiles() []string {
 	return []string{r.path(beforeFile), r.path(logFile), r.path(cutFile)}
 }
 
-func (r *rack) awaitsCut() bool {
-	_, err := os.Stat(r.path(cutFile))
+func (r *rack) hasFile(part string) bool {
+	_, err := os.Stat(r.path(part))
 	return err == nil
+}
+
+func (r *rack) awaitsCut() bool { return r.hasFile(cutFile) }
+
+func removeFiles(paths ...string) error {
+	for _, path := range paths {
+		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 func (r *rack) canWatch(ctx context.Context) error {
@@ -56,11 +67,34 @@ func (r *rack) needWatchDrivers(ctx context.Context) error {
 	return r.needDrivers(ctx, true)
 }
 
-func (r *rack) watchForCut(ctx context.Context) error {
+// watchFor puts the watch in, and creates the file of the fault that needs it.
+func (r *rack) watchFor(ctx context.Context, owner string) error {
 	if err := r.watch(ctx); err != nil {
 		return err
 	}
-	return os.WriteFile(r.path(cutFile), nil, 0o600)
+	return os.WriteFile(r.path(owner), nil, 0o600)
+}
+
+// release ends the part that a fault has in the watch. Record keeps a watch going, and gets a new one after a cut.
+func (r *rack) release(ctx context.Context, e Effect) error {
+	owned := map[Effect][]string{Watch: append(r.keptFiles(), r.path(cutFile)), Record: {r.path(recordFile)}}
+	if err := removeFiles(owned[e]...); err != nil {
+		return err
+	}
+	records := r.hasFile(recordFile)
+	if r.graph.file(r.id+middle) == r.id+watch && records || r.awaitsCut() {
+		return nil
+	}
+	if e == Record && r.limit() != "" { // the switch would let waiting requests pass; the limit's end does it
+		return nil
+	}
+	if err := r.endWatching(ctx); err != nil || !records {
+		return err
+	}
+	if err := r.sweep(ctx); err != nil {
+		return err
+	}
+	return r.watch(ctx)
 }
 
 // watch puts the watch in, unless it is there.
@@ -130,139 +164,4 @@ func (r *rack) endWatching(ctx context.Context) error {
 		return err
 	}
 	return r.do(ctx, switchRelay(r.id+middle, r.id+floor))
-}
-
-// Mark is the state of a watched disk shortly before its power fails. When QEMU stops the guest, it flushes the disk.
-// The log does not say who has sent a flush, but QEMU counts those of the guest.
-type Mark struct {
-	disk     string
-	logged   uint64 // entries of the log, up to its newest flush
-	flushes  uint64 // completed requests of the guest that may have flushed; counted before logged
-	failing  bool   // to switch top flushes, too
-	client   *qmp.Client
-	resumes  uint64
-	uncached bool // the guest has turned the write cache off, so QEMU flushes after each write
-}
-
-// MarkPower prepares CutPower. Stop the guest as soon as possible afterwards.
-func (d *Disks) MarkPower(ctx context.Context, disk string) (m Mark, err error) {
-	err = d.withRack(ctx, disk, func(r *rack) (err error) {
-		m, err = r.mark(ctx)
-		return err
-	})
-	return m, err
-}
-
-func (r *rack) mark(ctx context.Context) (m Mark, err error) {
-	if r.graph.file(r.id+middle) != r.id+watch {
-		return m, errors.New("its writes are not watched")
-	}
-	m = Mark{disk: r.disk.Name, failing: r.failing(), uncached: !r.block.Inserted.Cache.Writeback}
-	if m.client, err = r.disks.Monitor.Client(ctx); err != nil {
-		return m, err
-	}
-	m.resumes = m.client.Resumes()
-	var forcesWrites bool // a SCSI disk may offer writes that flush themselves
-	if err := property(ctx, r, "dpofua", &forcesWrites); err != nil {
-		return m, err
-	}
-	s, err := r.statistics(ctx)
-	if err != nil {
-		return m, err
-	}
-	if m.flushes = s.Flushes; forcesWrites {
-		m.flushes += s.Writes
-	}
-	log, err := os.Open(r.path(logFile))
-	if err != nil {
-		return m, err
-	}
-	m.logged, err = writelog.Counted(log)
-	return m, errors.Join(err, log.Close())
-}
-
-// flushed returns the number of entries before the guest's last flush. flushes are all those in the log, m is from
-// before the guest was stopped, and stopped from afterwards. In doubt it errs towards a later flush: a disk may store
-// what nobody has flushed.
-func (m Mark) flushed(stopped Mark, flushes []uint64) uint64 {
-	known, _ := slices.BinarySearch(flushes, m.logged)
-	own, all := stopped.flushes-m.flushes, uint64(len(flushes)-known) // since m
-	// Unless the guest has run after another flush of QEMU's, that of the stop is the last.
-	undisturbed := m.client == stopped.client && m.resumes == stopped.resumes && m.failing == stopped.failing
-	switch {
-	case m.uncached || stopped.uncached:
-	case own == 0:
-		flushes = flushes[:known]
-	case own < all && undisturbed:
-		flushes = flushes[:len(flushes)-1]
-	}
-	if len(flushes) == 0 {
-		return 0
-	}
-	return flushes[len(flushes)-1]
-}
-
-// CutPower takes back the writes that the guest has not flushed, as far as they were watched, and ends the watch. If
-// survives is not nil, it decides about each sector. Snapshots and their records see the changes like the guest's own.
-//
-// Preconditions: the guest was stopped after MarkPower, and stays so.
-// On error: the disk has lost some of those sectors, or none. The guest must not run before EndFault or the Undo.
-func (d *Disks) CutPower(ctx context.Context, m Mark, survives func() bool) (loss writelog.Loss, err error) {
-	err = d.withRack(ctx, m.disk, func(r *rack) (err error) {
-		if loss, err = r.cut(ctx, m, survives); err != nil {
-			return err
-		}
-		return errors.Join(r.endWatching(ctx), r.sweep(ctx))
-	})
-	return loss, err
-}
-
-func (r *rack) cut(ctx context.Context, m Mark, survives func() bool) (loss writelog.Loss, err error) {
-	stopped, err := r.mark(ctx)
-	if err != nil {
-		return loss, err
-	}
-	before, err := os.Open(r.path(beforeFile))
-	if err != nil {
-		return loss, err
-	}
-	defer func() { err = errors.Join(err, before.Close()) }()
-	file, err := os.Open(r.path(logFile))
-	if err != nil {
-		return loss, err
-	}
-	defer func() { err = errors.Join(err, file.Close()) }()
-	info, err := file.Stat()
-	if err != nil {
-		return loss, err
-	}
-	size := r.block.Inserted.Image.Size
-	log, err := writelog.Read(file, info.Size(), size)
-	if err != nil {
-		return loss, err
-	}
-	if err := r.disks.listen(ctx); err != nil {
-		return loss, err
-	}
-	export := readOnlyExport(r.id+floor, r.id+floor)
-	export["writable"] = true
-	err = r.do(ctx, // a device lets nobody else write to its nodes
-		addNode(&options{Driver: "null-co", Name: r.id + standIn, Size: size}),
-		switchRelay(r.id+middle, r.id+standIn),
-		&qmp.Call{Name: "block-export-add", Arguments: export})
-	if err != nil {
-		return loss, err
-	}
-	disk, err := r.disks.dial(ctx, r.id+floor, "")
-	if err != nil {
-		return loss, err
-	}
-	cut := writelog.Cut{Flushed: m.flushed(stopped, log.Flushes()), Survives: survives, Before: before}
-	loss, err = log.Replay(cut, func(p []byte, off int64) error {
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
-		}
-		return disk.WriteAt(ctx, p, off)
-	})
-	return loss, errors.Join(err, disk.Close())
 }

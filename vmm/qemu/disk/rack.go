@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -178,10 +176,8 @@ func (r *rack) sweep(ctx context.Context) error {
 	}
 	if !r.watching() {
 		parts = append(parts, watch, standIn)
-		for _, path := range r.watchFiles() {
-			if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return err
-			}
+		if err := removeFiles(r.watchFiles()...); err != nil {
+			return err
 		}
 	}
 	if empty {

@@ -31,11 +31,18 @@ type Loss struct {
 // Replay calls put for each part of the disk that an unflushed write has touched, with its content after the cut.
 // Each sector is put once, so a disk on which Replay was interrupted shows a possible power cut, too.
 func (l *Log) Replay(c Cut, put func(p []byte, off int64) error) (Loss, error) {
+	return l.ReplayWhole(c, nil, put)
+}
+
+// ReplayWhole is Replay for writes that survive whole or not at all. Unless whole is nil, it replaces c.Survives, and
+// has an entry for each of the Unflushed writes.
+func (l *Log) ReplayWhole(c Cut, whole []bool, put func(p []byte, off int64) error) (Loss, error) {
 	var loss Loss
 	first := int(min(c.Flushed, uint64(len(l.entries))))
-	atRisk := map[int64]*chunk{}
-	for _, e := range l.entries[first:] {
+	atRisk, rank := map[int64]*chunk{}, map[int]int{} // rank: among the unflushed writes, by the number of the entry
+	for i, e := range l.entries[first:] {
 		if !e.Empty() {
+			rank[first+i] = loss.Unflushed
 			loss.Unflushed++
 		}
 		e.eachChunk(func(off int64, part extent.Extent) {
@@ -52,9 +59,12 @@ func (l *Log) Replay(c Cut, put func(p []byte, off int64) error) (Loss, error) {
 			}
 		})
 	}
-	harmed := map[int]bool{}
+	harmed, spares := map[int]bool{}, func(int) bool { return c.Survives != nil && c.Survives() }
+	if whole != nil {
+		spares = func(write int) bool { return whole[rank[write]] }
+	}
 	survives := func(write int) bool {
-		if write < first || c.Survives != nil && c.Survives() {
+		if write < first || spares(write) {
 			return true
 		}
 		harmed[write] = true
@@ -79,6 +89,16 @@ func (l *Log) Replay(c Cut, put func(p []byte, off int64) error) (Loss, error) {
 		}
 	}
 	return loss, nil
+}
+
+// Unflushed returns the writes that follow so many entries, oldest first.
+func (l *Log) Unflushed(flushed uint64) (writes []extent.Extent) {
+	for _, e := range l.entries[min(flushed, uint64(len(l.entries))):] {
+		if !e.Empty() {
+			writes = append(writes, e.Extent)
+		}
+	}
+	return writes
 }
 
 // chunk is a part of the disk with unflushed writes.

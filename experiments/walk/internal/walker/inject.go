@@ -35,20 +35,22 @@ func (a *act) injectWire() error {
 }
 
 func (a *act) injectGuest() error {
-	return a.inject(a.pick(a.guests...), a.pick("pause", "slow --speed 30%")+" --for 2s")
+	return a.inject(a.pick(a.guests...), a.pick("pause", "freeze", "slow --speed 30%")+" --for 2s")
 }
 
 func (a *act) injectDisk() error {
 	if len(a.Settings.Disks) == 0 {
 		return errSkipped
 	}
-	return a.inject(a.pick(a.guests...), a.pick("disk-error", "disk-stall", "disk-slow --iops 10")+" --for 2s")
+	fault := a.pick("disk-error", "disk-error --probability 30% --skip 1", "disk-stall", "disk-slow --iops 10",
+		"disk-watch")
+	return a.inject(a.pick(a.guests...), fault+" --for 2s")
 }
 
 func (a *act) injectReset() error {
 	victim, fault := a.pick(a.guests...), a.pick("reset", "kill --for 500ms")
 	if len(a.Settings.Disks) > 0 && a.oneIn(2) {
-		fault = "power-cut --after 100ms --for 500ms" + a.pick("", " --torn")
+		fault = "power-cut --after 100ms --for 500ms" + a.pick("", " --torn", " --tear any", " --keep-writes")
 	}
 	a.expectBoot(victim)
 	return a.inject(victim, fault)
