@@ -96,15 +96,19 @@ func (c *Client) Branch(ctx context.Context, req *api.BranchRequest) (*api.Resta
 	return await(ctx, c.op.Branch, req, (*api.Event).GetRestart)
 }
 
-// Inject begins a fault in a running cluster, and returns without waiting for its end. Package injection lists the
-// kinds of faults.
+// Inject begins a fault in a running cluster, and returns without waiting for its end; see Wait. Package injection
+// lists the kinds of faults.
 func (c *Client) Inject(ctx context.Context, cluster string, f *api.Fault) (*api.Injection, error) {
 	return c.op.Inject(ctx, &api.InjectRequest{Cluster: cluster, Fault: f})
 }
 
 // Injections returns the faults since the cluster was last started or rolled back, oldest first, with their hits.
+// If nodes do not answer, it returns what the others know, and an error of class unavailable that names them.
 func (c *Client) Injections(ctx context.Context, cluster string) ([]*api.Injection, error) {
 	reply, err := c.op.ListInjections(ctx, &api.ListInjectionsRequest{Cluster: cluster})
+	if silent := reply.GetSilent(); len(silent) > 0 {
+		err = fault.New(fault.Unavailable, "faults or hits may be missing: %s", strings.Join(silent, "; "))
+	}
 	return reply.GetInjections(), err
 }
 

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -15,14 +13,11 @@ import (
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
 	"fermata/protocol/api"
+	"fermata/protocol/client"
 	"fermata/protocol/fault"
 	"fermata/protocol/injection"
 	"fermata/protocol/text"
-	"fermata/protocol/wait"
 )
-
-// faultPoll is the time between two questions whether a fault has ended.
-const faultPoll = 100 * time.Millisecond
 
 func newInjectCommand(o *operator) *cobra.Command {
 	req := &api.InjectRequest{Fault: &api.Fault{}}
@@ -131,26 +126,10 @@ func (o *operator) inject(ctx context.Context, conn *remote.Conn, req *api.Injec
 
 // awaitEnd returns a fault when it has ended. If ctx ends first, it clears the fault.
 func awaitEnd(ctx context.Context, conn *remote.Conn, made *api.Injection) (*api.Injection, error) {
-	id, cluster := made.GetId(), made.GetCluster()
-	err := wait.Until(ctx, max(faultPoll, time.Duration(made.GetFault().GetForMs())*time.Millisecond/1000),
-		func() (bool, error) {
-			all, err := conn.ListInjections(ctx, &api.ListInjectionsRequest{Cluster: cluster})
-			if err != nil {
-				return false, err
-			}
-			i := slices.IndexFunc(all.GetInjections(), func(i *api.Injection) bool { return i.GetId() == id })
-			switch {
-			case i >= 0:
-				made = all.GetInjections()[i]
-				return !made.GetActive(), nil
-			case len(all.GetSilent()) > 0:
-				return false, fault.New(fault.Unavailable, "wait for fault %s: %s", id, all.GetSilent()[0])
-			}
-			return false, fault.New(fault.Aborted, "fault %s has ended early: the cluster was rolled back or stopped", id)
-		})
+	made, err := client.WaitForFault(ctx, conn, made)
 	if err != nil && ctx.Err() != nil {
 		_, stuck := conn.ClearInjections(context.WithoutCancel(ctx),
-			&api.ClearInjectionsRequest{Cluster: cluster, Ids: []string{id}})
+			&api.ClearInjectionsRequest{Cluster: made.GetCluster(), Ids: []string{made.GetId()}})
 		err = errors.Join(err, stuck)
 	}
 	return made, err
