@@ -2,6 +2,7 @@ package campaign
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"math"
 
@@ -13,6 +14,7 @@ import (
 	"fermata/cmd/internal/campaign/results"
 	"fermata/cmd/internal/campaign/scenario"
 	"fermata/cmd/internal/verb"
+	"fermata/protocol/text"
 	"fermata/protocol/typed"
 )
 
@@ -45,6 +47,13 @@ func revisit(c *cobra.Command, path string, number int, place *placeFlags, use f
 	return use(e)
 }
 
+// warnIfOutdated keeps a user from taking a repetition for a trial of a new build.
+func (o operator) warnIfOutdated(ctx context.Context, e *engine.Engine) {
+	if changed, _, _ := e.Outdated(ctx); len(changed) > 0 { // the work that follows meets the same errors
+		o.Env.Notice("warning: %s has changed, but the guests start from the earlier checkpoint", text.Shown(few(changed)))
+	}
+}
+
 func newRepeatCommand(o operator) *cobra.Command {
 	var place placeFlags
 	var times int
@@ -67,10 +76,11 @@ func newRepeatCommand(o operator) *cobra.Command {
 		return revisit(c, args[0], int(number), &place, func(of earlier) error {
 			before, _ := of.dir.Last()
 			if err := o.trials(c.Context(), "repeat trial", of.dir, of.file, place, func(e *engine.Engine) error {
+				o.warnIfOutdated(c.Context(), e)
 				if err := e.Prepare(c.Context()); err != nil {
 					return err
 				}
-				return e.Repeat(c.Context(), engine.PlanOf(of.trial), times)
+				return e.Again(c.Context(), of.trial, times)
 			}); err != nil {
 				return err
 			}
@@ -102,6 +112,7 @@ func newShrinkCommand(o operator) *cobra.Command {
 		return revisit(c, args[0], number, &place, func(of earlier) error {
 			var result shrunk
 			if err := o.trials(c.Context(), "shrink trial", of.dir, of.file, place, func(e *engine.Engine) (err error) {
+				o.warnIfOutdated(c.Context(), e)
 				result.Shrunk, err = e.Shrink(c.Context(), of.trial, tries, budget)
 				return err
 			}); err != nil {

@@ -3,7 +3,9 @@
 //	scenario   the file, its mistakes, and the plans that are drawn from it
 //	engine     the campaign's clusters, and the order of its trials
 //	trial      one trial on a running cluster
-//	search     shrinking and bisection, without I/O
+//	verdict    what a trial has shown, without I/O
+//	search     shrinking, bisection, rare states and crash states, without I/O
+//	origin     the files and images to which results belong
 //	outcome    what trials have found
 //	results    the directory that keeps it
 //	report     JUnit XML and the page
@@ -41,8 +43,8 @@ type operator struct{ *verb.Operator }
 func Command(op *verb.Operator) *cobra.Command {
 	o := operator{op}
 	c := verb.Group("campaign", "Try many faults from the same instant of a cluster",
-		newCheckCommand(o), newRunCommand(o), newRepeatCommand(o), newShrinkCommand(o), newBisectCommand(o),
-		newCleanCommand(o))
+		newCheckCommand(o), newRunCommand(o), newExploreCommand(o), newCrashesCommand(o), newRepeatCommand(o),
+		newShrinkCommand(o), newBisectCommand(o), newCleanCommand(o))
 	c.Long = fileHelp
 	return c
 }

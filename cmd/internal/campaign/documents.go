@@ -13,6 +13,7 @@ import (
 	"fermata/cmd/internal/campaign/results"
 	"fermata/cmd/internal/render"
 	"fermata/internal/plural"
+	"fermata/protocol/injection"
 	"fermata/protocol/text"
 )
 
@@ -58,7 +59,14 @@ func (s summary) WriteTable(w io.Writer) error {
 		}
 	}
 	var p page
-	if shown = shown[:min(len(shown), maxRows)]; len(shown) > 0 {
+	shown = slices.DeleteFunc(shown, s.isOutdone)
+	shown = shown[:min(len(shown), maxRows)]
+	switch {
+	case len(s.Tree) > 0:
+		p.tree(s.Tree)
+	case len(s.Crashes) > 0:
+		p.instants(s.Crashes)
+	case len(shown) > 0:
 		rows := render.NewRows("PLAN", "NAME", "VERDICT", "HOW OFTEN", "FAULTS")
 		for _, plan := range shown {
 			rows.Add(plan.Number, plan.Name, plan.Verdict(), plan.Repeats(), strings.Join(plan.Faults, "; "))
@@ -72,6 +80,9 @@ func (s summary) WriteTable(w io.Writer) error {
 			p.line("")
 		}
 	}
+	for _, finding := range s.Findings() {
+		p.line("%s", finding)
+	}
 	p.line("%s of %s from %s: %s",
 		plural.Count(s.Trials(), "trial"), plural.Count(len(s.Plans), "plan"), s.Checkpoint, counts(s.Tally))
 	if !s.Complete {
@@ -80,6 +91,48 @@ func (s summary) WriteTable(w io.Writer) error {
 	p.line("Their times add up to %s. A rewind took %s (median).", rounded(s.DurationUS), rounded(s.RewindMedianUS))
 	p.line("Report: %s", filepath.Join(s.Directory, results.PageFile))
 	return p.print(w)
+}
+
+// isOutdone reports whether a plan is a crash state that fails, but not the smallest of its instant.
+func (s summary) isOutdone(p outcome.Plan) bool {
+	isIt := func(in outcome.Instant) bool { return in.Smallest != nil && in.Smallest.Trial == p.Trial }
+	return len(s.Crashes) > 0 && p.Verdict() == outcome.Fail && len(p.Faults) > 0 &&
+		strings.HasPrefix(p.Faults[len(p.Faults)-1], injection.LoseWrites) && !slices.ContainsFunc(s.Crashes, isIt)
+}
+
+// maxTwigs is the size up to which a tree is shown whole. Of a larger one, the paths to failures remain.
+const maxTwigs = 40
+
+func (p *page) tree(twigs []outcome.Twig) {
+	leads := map[int]bool{}
+	for _, t := range slices.Backward(twigs) {
+		if t.Verdict == outcome.Fail || leads[t.Trial] {
+			leads[t.Trial], leads[t.From] = true, true
+		}
+	}
+	rows := render.NewRows("TRIAL", "FAULTS", "LEAD TO")
+	for i, t := range twigs {
+		news := text.Clip(strings.Join(t.News, "; "), 60)
+		if t.Verdict == outcome.Fail {
+			news = "a failure"
+		}
+		if i < maxTwigs && len(leads) == 0 || len(twigs) <= maxTwigs || leads[t.Trial] {
+			rows.Add(t.Trial, strings.Repeat(". ", t.Depth-1)+engine.Faults(t.Faults), news)
+		}
+	}
+	p.table(rows)
+}
+
+func (p *page) instants(all []outcome.Instant) {
+	rows := render.NewRows("INSTANT", "PLAN", "UNFLUSHED", "STATES", "FAILED", "SMALLEST LOSS")
+	for i, in := range all {
+		if in.Smallest != nil {
+			rows.Add(in.Number, in.Plan, in.Unflushed, in.Trials(), in.Failed, in.Smallest.Lost)
+		} else if i < maxRows {
+			rows.Add(in.Number, in.Plan, in.Unflushed, in.Trials(), in.Failed, "")
+		}
+	}
+	p.table(rows)
 }
 
 // shrunk is the output of "campaign shrink".

@@ -12,13 +12,14 @@ injects the faults of a plan, heals, and checks. Its file is YAML:
   probes:              # targets that are looked up when they are used
     leader: {run: $DB is-leader}
   load:                # steps, all at once, or "at" a later time
-    - {in: any not leader, at: 1s, run: $DB write $FERMATA_SEED}
+    - {in: any not leader, at: 1s, run: $DB write >/dev/console}
   duration: 5s         # least time before healing; "load": faults end with it
   plans:
     - name: stalled leader
       faults:
         - {kind: disk-stall, guests: leader, for: 10s}
         - {kind: kill, when: 'acked \d+', guests: match, for: 1s}
+        - {guests: g2, run: pkill -STOP $DB, undo: pkill -CONT $DB, for: 2s}
   draw:                # more plans, drawn from the seed
     plans: 100
     faults: 1..3
@@ -29,6 +30,12 @@ injects the faults of a plan, heals, and checks. Its file is YAML:
   checks:              # steps
     - {name: nothing lost, in: g1, run: $DB audit}
     - {forbid: 'panic|BUG'}
+  sometimes: [elected] # patterns that a console must show in some trial
+  control: true        # first run the load and the checks without faults
+  strict: true         # commands end at their first error, as with "set -e"
+  may-end: g2          # guests that may crash, reboot or power off
+  depends: [lib/*.py]  # further files to which the results belong
+  explore: {patterns: ['now (\w+)']}  # see "fermata campaign explore --help"
   seed: 1
   repeat: 1            # trials of each plan
   confirm: 2           # further trials of a plan that has failed
@@ -41,25 +48,34 @@ A step does one of these:
            type a line at consoles, wait for a line that matches a regular
            expression, and fail at one that matches another. They see the lines
            since the rewind, or since "type".
-It may have a "name" and a "timeout" (1m; before the checkpoint 5m). Exit status
-0 passes, 125 to 127 are inconclusive, and all others fail. A check that runs
-out of time is inconclusive, unless it has "overdue: fail". A load may fail,
-unless it has "check: true". Commands and "type" get $FERMATA_SEED,
+It may have a "name" and a "timeout" (1m; in the load at least "duration";
+before the checkpoint 5m). Exit status 0 passes, 125 to 127 are inconclusive,
+and all others fail. A check or healing step that runs out of time is
+inconclusive, unless it has "overdue: fail". A fault may make a load fail,
+unless that has "check: true". Commands and "type" get $FERMATA_SEED,
 $FERMATA_TRIAL, $FERMATA_CLUSTER and $FERMATA_GUEST. On the host, files in
-$FERMATA_TRIAL_DIR are kept unless the trial passes.
+$FERMATA_TRIAL_DIR are kept unless the trial passes. After the faults, its
+timeline.jsonl has the events so far.
 
-A fault has "kind" and the flags of "fermata inject". Numbers and times may be
-ranges. It begins "at" a time after the trial's beginning, or after a new line
-of a console ("on", default all) has matched "when". "when" waits while the load
-runs or "duration" lasts. A fault with neither key precedes the load.
+A fault has "kind" and the flags of "fermata inject". Or it is a command: "run"
+in its "guests", or "host", with "user" and "timeout" as in a step. After "for",
+"undo" runs in the same place, and must be harmless if it is repeated. Numbers
+and times may be ranges. A fault begins "at" a time after the trial's beginning,
+or after a new line of a console ("on", default all) has matched "when". "when"
+waits while the load runs or "duration" lasts. A fault with neither key precedes
+the load. Faults with "phase: 2" begin when the cluster has healed from the
+others, and so on; the load is then as in "fermata campaign explore".
 
 A target is [any] [not] NAMES. A name is a guest, a probe, "all", or "match",
 the guest that has shown "when". A probe finds the guests in which it passes or,
 on the host, those that it prints.
 
-A trial fails if a check fails. Otherwise it is inconclusive if a fault has not
-hit or a step has not run, and else it passes. The state repeats, but the future
-does not: the same plan may have different verdicts, and reports count them.`
+A trial fails if a check fails or a guest crashes. It passes only if the load
+was at work during each fault and did not fail before the first, each fault had
+an effect on each of its "guests", all steps ran, and no guest ended unplanned.
+Otherwise it is inconclusive, as it always is if a node is lost. A "wait" in the
+load stands for work that goes on in the background. The state repeats, but the
+future does not: the same plan may have different verdicts.`
 
 const runHelp = `Run the trials of a campaign. "fermata campaign --help" explains the file.
 
@@ -76,9 +92,50 @@ checkpoint.
 
 Ctrl-C clears the faults and leaves the guests running. The same command then
 runs the trials that are missing. "fermata campaign clean" forgets them all.
+Resuming is refused if the kernel, RAM disk, a base image, a file of "depends",
+or a program that a "host" command names by its path has changed.
 
-The exit status is 20 if a trial has failed, and otherwise 21 if one was
-inconclusive.`
+The exit status is 20 if a trial has failed. Otherwise it is 21 if one was
+inconclusive, or if none has shown a pattern of "sometimes".`
+
+const exploreHelp = `Search for a failure that needs several faults, one after the other. Each trial
+starts from a rare state, injects faults from "draw", heals and checks. If it
+reaches a new state, it keeps a checkpoint of that for later trials. The file
+is as for "fermata campaign run", with this key:
+
+  explore:
+    patterns: ['now (\w+)', recovering]  # what consoles show
+    probes: [leader]                     # which guests these find
+    checkpoints: 32  # at a time; the most used state makes room
+    depth: 8         # trials on one path
+
+Two states are the same if each pattern has last matched the same in each guest,
+and the probes agree. Only the groups of a pattern count, so leave numbers out
+of them. "plans" of "draw" is the number of trials, and "duration" the least
+time of each. Listed plans are ignored.
+
+The load goes on from one state to the next. It must "run" in guests, which need
+setsid, or "type" there; a load on the host is refused. It has no timeout. When
+it succeeds, it is begun again; after a failure or a boot, in the next trial.
+
+The search ends at the first failure. Its path is a plan with a "phase" for each
+trial on it, which "confirm", "fermata campaign repeat" and "shrink" run from
+the beginning. Results, Ctrl-C and the exit status are as for "run".`
+
+const crashesHelp = `Check what a power cut may leave on the disks of a guest. The file is as for
+"fermata campaign run". Each plan with one power-cut of one guest runs until the
+power fails, and all guests stop at that instant. Other plans are ignored.
+
+Then each prefix of the guest's unflushed writes, and --subsets other subsets
+from the seed, become a state. Each is booted on a branch, healed and checked,
+without the load. On the host, $FERMATA_TRIAL_DIR/instant has the load's files,
+and the consoles until the cut. If a state fails, the command searches for the
+smallest set of lost writes that breaks the same check.
+
+Each state is a trial. One that does not pass keeps its checkpoint, for
+"fermata campaign repeat". An instant may have 1024 unflushed writes. Writes in
+the guest's page cache are always lost. Results and the exit status are as for
+"run". After Ctrl-C, the same command begins the last instant again.`
 
 const repeatHelp = `Run the plan of a trial again, from the same checkpoint and with the same seed.
 DIRECTORY has the results, and with them the file as it was. The new trials are

@@ -36,7 +36,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 const patience = time.Minute
 
 // rig is a real coordinator with a fake node. For checks on the host, the file CLUSTER.seen in dir says from which
-// checkpoint a cluster's guests have come, and which faults they have had since.
+// checkpoint a cluster's guests have come, and which faults they have had since. Each checkpoint has a copy,
+// CLUSTER@EPOCH.seen.
 type rig struct {
 	t       *testing.T
 	dir     string
@@ -118,6 +119,10 @@ func (w witness) HandleRPC(_ context.Context, s stats.RPCStats) {
 		for _, image := range req.GetImages() {
 			note(req.GetCluster(), os.O_TRUNC, "from "+image.GetCheckpoint())
 		}
+	case *api.PrepareRoundRequest:
+		round := req.GetRound()
+		seen, _ := os.ReadFile(filepath.Join(w.dir, round.GetCluster()+".seen")) // guests that have booted have none
+		note(fmt.Sprint(round.GetCluster(), "@", round.GetEpoch()), os.O_TRUNC, string(seen))
 	case *api.BeginFaultRequest:
 		if !req.GetCheckOnly() {
 			note(req.GetCluster(), os.O_APPEND, injection.Text(req.GetFault()))

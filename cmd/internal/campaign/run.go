@@ -116,10 +116,83 @@ func (r *runFlags) load(c *cobra.Command, o operator, path string) (f *scenario.
 	return f, in, err
 }
 
+// starter has what the commands share that begin or resume a campaign.
+type starter struct {
+	runFlags
+	place   placeFlags
+	out     string
+	mode    results.Mode
+	subsets int
+}
+
+func (s *starter) add(c *cobra.Command, o operator) {
+	s.runFlags.add(c)
+	if s.mode == results.Planned {
+		s.place.add(c, o, true)
+	} else {
+		c.Flags().BoolVar(&s.place.keep, "keep", false, "leave the campaign's clusters running")
+	}
+	c.Flags().StringVar(&s.out, "out", "", "`directory` of results (default NAME.results)")
+}
+
+// start lets work run the trials that the campaign of a file lacks, and prints all its results.
+func (s *starter) start(c *cobra.Command, o operator, path string, work func(*engine.Engine) error) (err error) {
+	ctx, do := c.Context(), "run campaign"
+	f, in, err := s.load(c, o, path)
+	if err == nil {
+		err = checkMode(f, s.mode)
+	}
+	if err != nil {
+		return o.listed("read campaign", err)
+	}
+	in.Mode, in.Subsets = s.mode, s.subsets
+	if err := s.place.check(c, f); err != nil {
+		return err
+	}
+	if _, err := o.Remote.Resolve(o.Env.Getenv); err != nil { // before there is a directory
+		return verb.Attempt(do, err)
+	}
+	dir, err := results.Create(cmp.Or(s.out, scenario.BaseName(path)+".results"))
+	if err != nil {
+		return verb.Attempt(do, err)
+	}
+	defer func() { err = errors.Join(err, dir.Close()) }()
+	before, _ := dir.Last()
+	if other := dir.State.Inputs.Difference(in); other != "" && before > 0 {
+		return taken(dir, "a campaign with "+other)
+	}
+	o.Env.OnInterrupt("the faults are cleared, the guests keep running, and the same command resumes")
+	if err := o.trials(ctx, do, dir, f, s.place, func(e *engine.Engine) error {
+		if err := o.begin(ctx, e, in); err != nil {
+			return err
+		}
+		return work(e)
+	}); err != nil {
+		return err
+	}
+	if after, _ := dir.Last(); after == before {
+		o.Env.Notice("no trial was missing, so these results are from before; fermata campaign clean deletes them")
+	}
+	return o.conclude(dir, f, 0)
+}
+
+func checkMode(f *scenario.File, mode results.Mode) error {
+	switch mode {
+	case results.Explore:
+		return f.CheckExplorable()
+	case results.Crashes:
+		return f.CheckCrashes()
+	}
+	return nil
+}
+
+func taken(dir *results.Dir, by string) error {
+	return fault.WithHint(fault.New(fault.Mismatch, "%s has the trials of %s", dir.Path, by),
+		"name another directory with --out, or delete them with fermata campaign clean "+text.Command(dir.Path))
+}
+
 func newRunCommand(o operator) *cobra.Command {
-	var flags runFlags
-	var place placeFlags
-	var out string
+	var s starter
 	var failFast bool
 	c := &cobra.Command{
 		Use:   "run FILE",
@@ -130,54 +203,29 @@ func newRunCommand(o operator) *cobra.Command {
   fermata campaign run register.yaml --plans 500 --branches 4 --fail-fast`,
 		Args: verb.Names("FILE"),
 	}
-	c.RunE = func(c *cobra.Command, args []string) (err error) {
-		ctx, do := c.Context(), "run campaign"
-		f, in, err := flags.load(c, o, args[0])
-		if err != nil {
-			return o.listed("read campaign", err)
-		}
-		if err := place.check(c, f); err != nil {
-			return err
-		}
-		if _, err := o.Remote.Resolve(o.Env.Getenv); err != nil { // before there is a directory
-			return verb.Attempt(do, err)
-		}
-		dir, err := results.Create(cmp.Or(out, scenario.BaseName(args[0])+".results"))
-		if err != nil {
-			return verb.Attempt(do, err)
-		}
-		defer func() { err = errors.Join(err, dir.Close()) }()
-		before, _ := dir.Last()
-		if other := dir.State.Inputs.Difference(in); other != "" && before > 0 {
-			return fault.WithHint(fault.New(fault.Mismatch, "%s has the trials of a campaign with %s", dir.Path, other),
-				"name another directory with --out, or delete them with fermata campaign clean "+text.Command(dir.Path))
-		}
-		o.Env.OnInterrupt("the faults are cleared, the guests keep running, and the same command resumes")
-		if err := o.trials(ctx, do, dir, f, place, func(e *engine.Engine) error {
-			if err := begin(ctx, e, in); err != nil {
-				return err
-			}
-			return e.Run(ctx, failFast)
-		}); err != nil {
-			return err
-		}
-		if after, _ := dir.Last(); after == before {
-			o.Env.Notice("no trial was missing, so these results are from before; fermata campaign clean deletes them")
-		}
-		return o.conclude(dir, f, 0)
+	c.RunE = func(c *cobra.Command, args []string) error {
+		return s.start(c, o, args[0], func(e *engine.Engine) error { return e.Run(c.Context(), failFast) })
 	}
-	flags.add(c)
-	place.add(c, o, true)
-	c.Flags().StringVar(&out, "out", "", "`directory` of results (default NAME.results)")
+	s.add(c, o)
 	c.Flags().BoolVar(&failFast, "fail-fast", false, "take up no new plan after a failure")
 	return o.Follows(c)
 }
 
 // begin stores what a campaign starts with. A campaign that was started with something else, and has had no trial,
 // makes way.
-func begin(ctx context.Context, e *engine.Engine, in results.Inputs) error {
+func (o operator) begin(ctx context.Context, e *engine.Engine, in results.Inputs) error {
 	state := &e.Results.State
-	if state.Cluster != "" && state.Inputs.Difference(in) != "" {
+	changed, unknown, err := e.Outdated(ctx)
+	if err != nil {
+		return err
+	}
+	switch trials, _ := e.Results.Last(); {
+	case trials > 0 && len(changed) > 0:
+		return taken(e.Results, "an earlier version of "+few(changed))
+	case trials > 0 && len(unknown) > 0:
+		o.Env.Notice("warning: cannot tell whether %s has changed since the earlier trials", text.Shown(few(unknown)))
+	}
+	if state.Cluster != "" && (state.Inputs.Difference(in) != "" || len(changed) > 0) {
 		if _, err := engine.Clean(ctx, e.Operator, state.Cluster); err != nil {
 			return err
 		}
@@ -189,6 +237,8 @@ func begin(ctx context.Context, e *engine.Engine, in results.Inputs) error {
 	state.Inputs = in
 	return e.Results.Save()
 }
+
+func few(things []string) string { return text.Clip(strings.Join(things, ", "), 400) }
 
 // conclude prints the trials whose numbers are above after, and returns their exit status.
 func (o operator) conclude(dir *results.Dir, f *scenario.File, after int) error {

@@ -138,7 +138,7 @@ func (g *Guests) sshd(guest string) (net.Conn, error) {
 		"-i", "-f", os.DevNull, "-E", filepath.Join(g.Dir, "log"), "-h", filepath.Join(g.Dir, "host_key"),
 		"-o", "AuthorizedKeysFile="+filepath.Join(g.Dir, "authorized_keys"), "-o", "StrictModes=no",
 		"-o", "PrintLastLog=no", "-o", "PrintMotd=no", "-o", "Subsystem=sftp internal-sftp -d "+g.Home(guest),
-		"-o", fmt.Sprintf("SetEnv=GUEST=%s HOME=%s PATH=%s:/usr/sbin:/usr/bin:/sbin:/bin",
+		"-o", fmt.Sprintf("SetEnv=GUEST=%s HOME=%s TMPDIR=%[2]s PATH=%[3]s:/usr/sbin:/usr/bin:/sbin:/bin",
 			guest, g.Home(guest), g.Bin()))
 	cmd.Stdin, cmd.Stdout = far, far
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID, Unshareflags: syscall.CLONE_NEWNS}

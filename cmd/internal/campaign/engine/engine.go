@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"fermata/cmd/internal/campaign/origin"
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/results"
 	"fermata/cmd/internal/campaign/scenario"
@@ -104,6 +105,8 @@ func (e *Engine) boot(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	e.Observer.Doing("reading the guests' files")
+	marks := origin.OfGuests(ctx, e.Operator, s)
 	s.Rename(state.Cluster)
 	s.Policies.Inherit(spec.Policies{}) // a recovery would undo faults, and a retention would delete the checkpoint
 	canonical, err := s.Encode()
@@ -138,7 +141,7 @@ func (e *Engine) boot(ctx context.Context) error {
 		return fmt.Errorf("checkpoint %s: %w", state.Cluster, err)
 	}
 	state.Guests, state.Networks = stage.Guests, stage.Networks
-	return e.Results.Save()
+	return e.saveOrigin(ctx, marks)
 }
 
 // adopt takes the checkpoint that the file names.
@@ -155,7 +158,7 @@ func (e *Engine) adopt(ctx context.Context) error {
 	}
 	state := &e.Results.State
 	state.Checkpoint, state.Guests, state.Networks = c.GetId(), guestsOf(c), c.GetNetworks()
-	return e.Results.Save()
+	return e.saveOrigin(ctx, origin.OfCheckpoint(c))
 }
 
 func guestsOf(c *api.Checkpoint) (names []string) {
@@ -170,6 +173,7 @@ func guestsOf(c *api.Checkpoint) (names []string) {
 // It calls Prepare if there are any.
 func (e *Engine) Run(ctx context.Context, failFast bool) error {
 	s := newSchedule(e.File.Plans(), failFast, func(t outcome.Tally) int { return results.Wanted(e.File, t) })
+	s.lead = e.File.ControlPlan()
 	for t, err := range e.Results.Trials() {
 		if err != nil {
 			return err
@@ -182,8 +186,19 @@ func (e *Engine) Run(ctx context.Context, failFast bool) error {
 	if err := e.Prepare(ctx); err != nil {
 		return err
 	}
-	err := e.work(ctx, s, func(number int) scenario.Plan { return e.File.Plan(number, e.Results.State.Guests) })
+	return resumable(e.work(ctx, s, func(number int) scenario.Plan { return e.File.Plan(number, e.Results.State.Guests) }))
+}
+
+func resumable(err error) error {
 	return fault.WithHint(err, "the trials so far are kept, and the same command resumes")
+}
+
+// Again runs an earlier trial so many times. Prepare must have been called.
+func (e *Engine) Again(ctx context.Context, t outcome.Trial, times int) error {
+	if t.Crash != nil {
+		return e.repeatState(ctx, t, times)
+	}
+	return e.Repeat(ctx, PlanOf(t), times)
 }
 
 // Repeat runs a plan so many times. Prepare must have been called.
@@ -198,6 +213,7 @@ func PlanOf(t outcome.Trial) scenario.Plan {
 	for _, f := range t.Faults {
 		p.Faults = append(p.Faults, f.Settings)
 	}
+	p.Phased = t.Step != nil || scenario.HasPhases(p.Faults)
 	return p
 }
 
@@ -209,15 +225,11 @@ func (e *Engine) work(ctx context.Context, s *schedule, planOf func(number int) 
 		lanes.Go(func() error {
 			l := e.lane()
 			for number := s.take(); number > 0; number = s.take() {
-				o := trial.Order{Number: e.Results.Reserve(), Plan: planOf(number), Root: e.Results.Path, Keep: true}
-				t, err := l.run(ctx, e.Results.State.Checkpoint, o)
+				t, err := l.run(ctx, e.Results.State.Checkpoint, e.order(planOf(number)))
+				if err == nil {
+					err = e.store(t)
+				}
 				if err != nil {
-					return err
-				}
-				if t.Verdict != outcome.Pass {
-					t.Command = e.Command(t.Number)
-				}
-				if err := e.Results.Append(t); err != nil {
 					return err
 				}
 				done, total := s.finish(number, t.Verdict)
@@ -227,6 +239,18 @@ func (e *Engine) work(ctx context.Context, s *schedule, planOf func(number int) 
 		})
 	}
 	return lanes.Wait()
+}
+
+// order returns the order for a new trial that is to be stored.
+func (e *Engine) order(p scenario.Plan) trial.Order {
+	return trial.Order{Number: e.Results.Reserve(), Plan: p, Root: e.Results.Path, Keep: true}
+}
+
+func (e *Engine) store(t outcome.Trial) error {
+	if t.Verdict != outcome.Pass {
+		t.Command = e.Command(t.Number)
+	}
+	return e.Results.Append(t)
 }
 
 // Leave removes the clusters of the campaign whose own cluster has that name. Their checkpoints stay.
@@ -244,11 +268,8 @@ func Clean(ctx context.Context, op api.OperatorClient, own string) (deleted []st
 		if !owns(own, c.GetCluster()) {
 			continue
 		}
-		if err := patiently(ctx, func() error {
-			_, err := op.DeleteCheckpoint(ctx, &api.DeleteCheckpointRequest{Id: c.GetId()})
-			return err
-		}); err != nil {
-			return deleted, fmt.Errorf("delete checkpoint %s: %w", c.GetId(), err)
+		if err := deleteCheckpoint(ctx, op, c.GetId()); err != nil {
+			return deleted, err
 		}
 		deleted = append(deleted, c.GetId())
 	}

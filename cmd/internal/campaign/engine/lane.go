@@ -148,12 +148,24 @@ func attempt(what string, err error) error {
 
 // run runs a trial from a checkpoint.
 func (l *lane) run(ctx context.Context, checkpoint string, o trial.Order) (outcome.Trial, error) {
+	return l.runAs(ctx, trial.Run, checkpoint, o)
+}
+
+func (l *lane) runAs(ctx context.Context, way trial.Way, checkpoint string, o trial.Order) (outcome.Trial, error) {
 	begun := time.Now()
 	if err := l.start(ctx, checkpoint); err != nil {
 		return outcome.Trial{}, err
 	}
 	rewind := time.Since(begun)
-	t, err := trial.Run(ctx, l.Stage, o)
+	t, err := way(ctx, l.Stage, o)
 	t.RewindUS, l.spent = uint64(rewind.Microseconds()), o.Keep && t.Verdict == outcome.Fail
+	l.spent = l.spent || t.Step != nil && t.Step.Checkpoint != ""
 	return t, err
+}
+
+func deleteCheckpoint(ctx context.Context, op api.OperatorClient, id string) error {
+	return attempt("delete checkpoint "+id, patiently(ctx, func() error {
+		_, err := op.DeleteCheckpoint(ctx, &api.DeleteCheckpointRequest{Id: id})
+		return err
+	}))
 }

@@ -12,6 +12,7 @@ import (
 type schedule struct {
 	wanted   func(outcome.Tally) int // trials of a plan, given its verdicts
 	failFast bool
+	lead     int // a plan that goes before all others; 0: none
 
 	mu          sync.Mutex
 	plans       []planState // guarded by mu, like all below
@@ -45,9 +46,15 @@ func (s *schedule) count(number int, v outcome.Verdict) {
 
 // next returns the number of a plan that lacks a trial, or 0. The caller holds mu, or is alone.
 func (s *schedule) next() int {
+	lacks := func(p planState) bool {
+		return p.Trials()+p.running < s.wanted(p.Tally) && (!s.failFast || !s.failed || p.Failed > 0)
+	}
+	if s.lead > 0 && lacks(s.plans[s.lead-1]) {
+		return s.lead
+	}
 	for i := s.first; i < len(s.plans); i++ {
 		switch p := s.plans[i]; {
-		case p.Trials()+p.running < s.wanted(p.Tally) && (!s.failFast || !s.failed || p.Failed > 0):
+		case lacks(p):
 			return i + 1
 		case i == s.first && p.running == 0:
 			s.first++

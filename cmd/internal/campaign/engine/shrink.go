@@ -36,9 +36,12 @@ type shrinking struct {
 // not repeat, so a candidate has so many tries to fail, and the search at most budget trials. The result becomes a
 // new plan with tries trials. An interrupted search continues from the smallest faults that it had found.
 func (e *Engine) Shrink(ctx context.Context, t outcome.Trial, tries, budget int) (outcome.Shrunk, error) {
-	failed := slices.IndexFunc(t.Checks, func(c outcome.Check) bool { return c.Verdict == outcome.Fail })
-	if failed < 0 {
+	if failedCheck(t) == "" {
 		return outcome.Shrunk{}, fault.New(fault.Invalid, "trial %d has not failed; its verdict is %s", t.Number, t.Verdict)
+	}
+	if t.Crash != nil {
+		return outcome.Shrunk{}, fault.WithHint(fault.New(fault.Invalid, "trial %d has checked a crash state", t.Number),
+			"the report names the smallest set of lost writes already")
 	}
 	if err := e.Prepare(ctx); err != nil {
 		return outcome.Shrunk{}, err
@@ -47,17 +50,15 @@ func (e *Engine) Shrink(ctx context.Context, t outcome.Trial, tries, budget int)
 	lastTrial, lastPlan := e.Results.Last()
 	s := &shrinking{
 		Engine: e, lane: e.lane(), order: trial.Order{Number: lastTrial + 1, Plan: plan, Root: e.Results.Path},
-		result: outcome.Shrunk{Trial: t.Number, Check: t.Checks[failed].Name, Before: plan.Texts()},
+		result: outcome.Shrunk{Trial: t.Number, Check: failedCheck(t), Before: plan.Texts()},
 		tries:  tries, budget: budget, rejected: map[string]bool{},
 	}
 	var err error
 	if plan.Faults, err = s.search(ctx); err != nil {
 		return s.result, err
 	}
-	if !s.lane.rewinds {
-		if err := remove(ctx, e.Operator, s.lane.Cluster); err != nil {
-			return s.result, err
-		}
+	if err := e.leave(ctx, s.lane); err != nil {
+		return s.result, err
 	}
 	plan.Number, plan.Name = max(lastPlan, e.File.Plans())+1, fmt.Sprintf("trial %d, shrunk", t.Number)
 	if err := e.Repeat(ctx, plan, tries); err != nil {
@@ -138,9 +139,22 @@ func (s *shrinking) try(ctx context.Context, faults []scenario.Fault) (bool, err
 	s.result.Trials++
 	s.Observer.Doing(fmt.Sprintf("try %d, with %s", s.result.Trials, Faults(o.Plan.Texts())))
 	t, err := s.lane.run(ctx, s.Results.State.Checkpoint, o)
-	return err == nil && slices.ContainsFunc(t.Checks, func(c outcome.Check) bool {
-		return c.Verdict == outcome.Fail && c.Name == s.result.Check
-	}), err
+	return err == nil && fails(t, s.result.Check), err
+}
+
+// failedCheck returns the name of the check that has made a trial fail, or "".
+func failedCheck(t outcome.Trial) string {
+	i := slices.IndexFunc(t.Checks, func(c outcome.Check) bool { return c.Verdict == outcome.Fail })
+	if i < 0 || t.Verdict != outcome.Fail {
+		return ""
+	}
+	return t.Checks[i].Name
+}
+
+// fails reports whether a trial has failed, and a check with it.
+func fails(t outcome.Trial, check string) bool {
+	return t.Verdict == outcome.Fail &&
+		slices.ContainsFunc(t.Checks, func(c outcome.Check) bool { return c.Verdict == outcome.Fail && c.Name == check })
 }
 
 // Faults joins the texts of faults to one line.

@@ -9,11 +9,11 @@ import "time"
 // Verdict is the result of a trial or a check.
 type Verdict string
 
-// A failed check makes a trial fail, whatever else has happened in it.
+// Package verdict decides between them.
 const (
 	Pass         Verdict = "pass"
 	Fail         Verdict = "fail"
-	Inconclusive Verdict = "inconclusive" // a fault did not hit, or a step did not run
+	Inconclusive Verdict = "inconclusive" // the evidence for a pass is missing
 )
 
 // Campaign sums up the trials of a campaign. It does not contain them.
@@ -31,6 +31,62 @@ type Campaign struct {
 	RewindMedianUS  uint64 `json:"rewind_median_us"`
 	RewindLongestUS uint64 `json:"rewind_longest_us"`
 	Plans           []Plan `json:"plans"` // that have had a trial, by number
+
+	Control   *Plan       `json:"control,omitempty"` // the one among Plans that has no faults on purpose
+	Loads     []LoadTally `json:"loads,omitempty"`
+	PowerCuts PowerCuts   `json:"power_cuts,omitzero"`
+	Sometimes []Sighting  `json:"sometimes,omitempty"`
+	Tree      []Twig      `json:"tree,omitempty"`    // of an exploration; each twig is followed by those that grow from it
+	Crashes   []Instant   `json:"crashes,omitempty"` // whose states were checked
+	Barren    bool        `json:"barren,omitempty"`  // it is an exploration without any new state
+}
+
+// Verdict is that of the trials, but no pass if they leave Gaps.
+func (c Campaign) Verdict() Verdict {
+	if v := c.Tally.Verdict(); v != Pass || len(c.Gaps()) == 0 {
+		return v
+	}
+	return Inconclusive
+}
+
+// Gaps says why even trials that have all passed would not be enough.
+func (c Campaign) Gaps() (gaps []string) {
+	for _, pattern := range c.Unseen() {
+		gaps = append(gaps, "sometimes: "+pattern)
+	}
+	if c.Barren {
+		gaps = append(gaps, "a new state")
+	}
+	return gaps
+}
+
+// Unseen returns the patterns of "sometimes" that no trial of a complete campaign has shown.
+func (c Campaign) Unseen() (patterns []string) {
+	for _, s := range c.Sometimes {
+		if s.Trials == 0 && c.Complete {
+			patterns = append(patterns, s.Pattern)
+		}
+	}
+	return patterns
+}
+
+// Sighting says how many trials, apart from the control, have shown a pattern.
+type Sighting struct {
+	Pattern string `json:"pattern"`
+	Trials  int    `json:"trials"`
+}
+
+// LoadTally says in how many trials a step of the load has run, and in how many it has failed.
+type LoadTally struct {
+	Name   string `json:"name"`
+	Trials int    `json:"trials"`
+	Failed int    `json:"failed"`
+}
+
+// PowerCuts counts those that have struck, and those among them that have lost a write of a disk.
+type PowerCuts struct {
+	Struck int `json:"struck"`
+	Lossy  int `json:"lossy"`
 }
 
 // Tally counts verdicts.
@@ -71,6 +127,17 @@ type Trial struct {
 	Timeline   []Event   `json:"timeline"` // by AtUS
 	Evidence   *Evidence `json:"evidence,omitempty"`
 	Command    string    `json:"command,omitempty"` // that repeats it; empty if it has passed
+
+	Loads []Load      `json:"loads,omitempty"`
+	Shown []string    `json:"shown,omitempty"` // the patterns of "sometimes" that a console has shown
+	Step  *Step       `json:"step,omitempty"`  // it belongs to an exploration
+	Crash *CrashState `json:"crash,omitempty"` // it has checked this state
+}
+
+// Load is what became of a step of the load, in all its guests.
+type Load struct {
+	Name    string `json:"name"`
+	Failure string `json:"failure,omitempty"` // the first one
 }
 
 // Setting is a key of a fault in a campaign's file, with its value.
@@ -91,6 +158,9 @@ type Fault struct {
 	Hits     uint64    `json:"hits"`
 	Details  []string  `json:"details,omitempty"`
 	Problem  string    `json:"problem,omitempty"` // why it was not injected, or did not hit
+
+	GuestHits  map[string]uint64 `json:"guest_hits,omitempty"`
+	LostWrites uint64            `json:"lost_writes,omitempty"`
 }
 
 // Check is the result of one check in one guest, or on the host.

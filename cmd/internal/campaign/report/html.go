@@ -40,7 +40,8 @@ func HTML(w io.Writer, c outcome.Campaign, trials Trials) error {
 	templates, err := template.New("").Funcs(template.FuncMap{
 		"line": text.Shown, "quote": new(quoter).quote, "span": span, "seconds": seconds, "time": render.Time,
 		"effect": effect, "where": where, "link": link, "known": known,
-		"shown": func(trial int) bool { return p.shown[trial] },
+		"indent": func(depth int) int { return max(2*depth-1, 0) },
+		"shown":  func(trial int) bool { return p.shown[trial] },
 	}).Parse(pageTemplates)
 	if err != nil {
 		return err

@@ -39,6 +39,7 @@ func JUnit(w io.Writer, c outcome.Campaign, trials Trials) error {
 		}
 		tally.Count(trial.Verdict)
 	}
+	tally.Inconclusive += len(c.Gaps())
 	suites, suite := suiteOf(c, tally)
 	if _, err := io.WriteString(w, xml.Header); err != nil {
 		return err
@@ -54,6 +55,13 @@ func JUnit(w io.Writer, c outcome.Campaign, trials Trials) error {
 			return err
 		}
 		if err := enc.Encode(j.caseOf(trial)); err != nil {
+			return err
+		}
+	}
+	for _, gap := range c.Gaps() {
+		unseen := testCase{Name: text.Shown(gap), Class: text.Shown(c.Name), Time: seconds(0)}
+		unseen.Error = &finding{Message: "no trial has shown it", Type: string(outcome.Inconclusive)}
+		if err := enc.Encode(unseen); err != nil {
 			return err
 		}
 	}

@@ -4,6 +4,7 @@ package results
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,6 +18,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/cmd/internal/campaign/origin"
+	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
 	"fermata/internal/atomicfile"
 	"fermata/protocol/fault"
@@ -45,11 +48,28 @@ type Inputs struct {
 	Seed   uint64 `json:"seed,string"`
 	Drawn  int    `json:"drawn"` // plans
 	Repeat int    `json:"repeat"`
+	Mode   Mode   `json:"mode,omitempty"`
+
+	Subsets int `json:"subsets,omitempty"` // of each instant
 }
+
+// Mode says which command makes the trials of a campaign.
+type Mode string
+
+// The modes. Their values are the names of the commands, except for "run".
+const (
+	Planned Mode = ""
+	Explore Mode = "explore"
+	Crashes Mode = "crashes"
+)
 
 // Difference names something in which two campaigns differ, or returns "". The file may have moved.
 func (in Inputs) Difference(other Inputs) string {
 	switch {
+	case in.Mode != other.Mode:
+		return "the command " + cmp.Or(string(in.Mode), "run")
+	case in.Subsets != other.Subsets:
+		return fmt.Sprint("--subsets ", in.Subsets)
 	case in.Text != other.Text:
 		return "another file"
 	case !maps.Equal(in.Vars, other.Vars):
@@ -88,6 +108,12 @@ type State struct {
 	Networks   []string `json:"networks"`
 	// Shrinking has the smallest faults so far, by the trial whose shrinking has not come to its end.
 	Shrinking map[int][]scenario.Fault `json:"shrinking,omitempty"`
+	// Origin is recorded with the checkpoint. Earlier releases have recorded none.
+	Origin origin.Marks `json:"origin,omitzero"`
+	// Instants are those whose crash states have been checked, in part or wholly. Their tallies are empty.
+	Instants []outcome.Instant `json:"instants,omitempty"`
+	// Finished says that a search, in a mode other than Planned, has come to its end.
+	Finished bool `json:"finished,omitempty"`
 }
 
 // Dir is an open directory of results. No other process has it open.

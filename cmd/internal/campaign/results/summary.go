@@ -28,6 +28,7 @@ func (d *Dir) Summary(f *scenario.File, after int) (outcome.Campaign, error) {
 	}
 	plans := map[int]*outcome.Plan{}
 	var rewinds []uint64
+	found := newFindings(f, d.State.Instants)
 	for t, err := range d.Trials() {
 		if err != nil {
 			return c, err
@@ -36,6 +37,7 @@ func (d *Dir) Summary(f *scenario.File, after int) (outcome.Campaign, error) {
 			continue
 		}
 		c.Count(t.Verdict)
+		found.add(t)
 		c.DurationUS += t.RewindUS + t.ConnectUS + t.DurationUS
 		rewinds = append(rewinds, t.RewindUS)
 		plans[t.Plan] = cmp.Or(plans[t.Plan], &outcome.Plan{Number: t.Plan, Name: t.Name, Faults: []string{}})
@@ -51,7 +53,13 @@ func (d *Dir) Summary(f *scenario.File, after int) (outcome.Campaign, error) {
 			done++
 		}
 	}
-	c.Complete = done == f.Plans()
+	if c.Complete = done == f.Plans(); d.State.Inputs.Mode != Planned {
+		c.Complete = d.State.Finished
+	}
+	if c.Loads, c.PowerCuts = found.loads, found.cuts; after == 0 { // the rest concerns the campaign as a whole
+		c.Control, c.Sometimes, c.Tree, c.Crashes = plans[f.ControlPlan()], found.sometimes, found.tree(), found.instants
+		c.Barren = d.State.Inputs.Mode == Explore && c.Complete && len(c.Tree) == 0 && f.Explore.Depth > 1
+	}
 	return c, nil
 }
 

@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"errors"
+	"fmt"
 	"regexp"
 	"slices"
 	"strconv"
@@ -14,8 +15,8 @@ import (
 	"fermata/protocol/injection"
 )
 
-// maxFaults limits the faults of a plan, and the menu from which they are drawn.
-const maxFaults = 64
+// MaxFaults limits the faults of a plan, and the menu from which they are drawn.
+const MaxFaults = 64
 
 // Fault is a fault as a file has it, with its kind first. Its methods never change it.
 type Fault []outcome.Setting
@@ -65,6 +66,9 @@ type Strike struct {
 	At         time.Duration
 	When       *regexp.Regexp // nil: At counts from the beginning of the trial
 	On         Target         // whose consoles When looks at
+	Phase      int            // 0: the plan has none, or this is the first
+
+	Command Command // of the kind CommandKind
 }
 
 // Strike checks a fault that has no ranges, and converts it.
@@ -77,6 +81,12 @@ func (f Fault) Strike() (Strike, error) {
 	}
 	if s.When == nil && f.Get("on") != "" {
 		return s, errors.New(`"on" needs "when"`)
+	}
+	if s.Fault.GetKind() == CommandKind {
+		return s, s.checkCommand(f)
+	}
+	if i := slices.IndexFunc(commandKeys, func(key string) bool { return f.Get(key) != "" }); i >= 0 {
+		return s, fmt.Errorf("only a fault of kind %s takes %q", CommandKind, commandKeys[i])
 	}
 	// Check asks whether there are guests, but not who they are.
 	if s.Guests != nil {
@@ -104,8 +114,16 @@ func (s *Strike) set(key, value string) (err error) {
 	case "to":
 		s.To = new(Target)
 		*s.To, err = ParseTarget(value)
+	case "phase":
+		s.Phase, err = parseNumber(value, 1, MaxFaults)
 	default:
-		return injection.Set(s.Fault, key, value)
+		if slices.Contains(commandKeys, key) {
+			err = s.Command.set(key, value)
+		} else if key == "kind" && strings.EqualFold(strings.TrimSpace(value), CommandKind) {
+			s.Fault.Kind = CommandKind
+		} else {
+			return injection.Set(s.Fault, key, value)
+		}
 	}
 	return fault.Wrap(fault.Invalid, err, "%s", key)
 }
@@ -120,14 +138,14 @@ type Listed struct {
 }
 
 func (p *parser) faults(of entry) (all []Listed) {
-	for _, item := range p.items(of, "a fault", maxFaults) {
+	for _, item := range p.items(of, "a fault", MaxFaults) {
 		all = append(all, p.fault(item))
 	}
 	return all
 }
 
 func (p *parser) fault(of entry) Listed {
-	known := []string{"kind", "at", "when", "on"}
+	known := append([]string{"kind", "at", "when", "on", "phase"}, commandKeys...)
 	for _, k := range injection.Keys() {
 		known = append(known, k.Name)
 	}
@@ -143,6 +161,9 @@ func (p *parser) fault(of entry) Listed {
 		default:
 			f.Fault = f.with(key, p.setting(e, key))
 		}
+	}
+	if f.Get("kind") == "" && f.Get("run")+f.Get("host") != "" {
+		f.Fault = f.with("kind", CommandKind)
 	}
 	switch {
 	case p.Count > before:

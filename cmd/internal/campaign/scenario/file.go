@@ -76,6 +76,13 @@ type File struct {
 	Duration     time.Duration // the least time before healing
 	EndsWithLoad bool          // healing does not wait for the faults
 
+	Strict    bool             // commands end at the first line that fails
+	MayEnd    *Target          // guests that may crash, reboot or power off; nil: none
+	Control   bool             // the last plan has no faults, and runs first
+	Sometimes []*regexp.Regexp // some trial must show each of them
+	Depends   []string         // patterns of the names of further files to which the results belong
+	Explore   Explore
+
 	Draw            Draw
 	Seed            uint64
 	Repeat, Confirm int // trials of each plan, and further ones if it has failed
@@ -101,8 +108,8 @@ func Parse(src Source) (*File, error) {
 	if !root.Given() && p.Count == 0 {
 		p.problem(1, "the file is empty")
 	}
-	top := p.fields(root,
-		"name vars spec checkpoint ready setup probes load duration plans draw heal checks seed repeat confirm")
+	top := p.fields(root, "name vars spec checkpoint ready setup probes load duration plans draw heal checks seed "+
+		"repeat confirm strict may-end control sometimes depends explore")
 	if !root.Is(yaml.MappingNode) {
 		return nil, p.err()
 	}
@@ -117,17 +124,25 @@ func Parse(src Source) (*File, error) {
 		Ready:      p.steps(top["ready"], "wait forbid", bootTimeout),
 		Setup:      p.steps(top["setup"], "wait forbid", bootTimeout),
 		Probes:     p.probes(top["probes"]),
-		Load:       p.steps(top["load"], "wait forbid at check overdue", stepTimeout),
-		Heal:       p.steps(top["heal"], "wait forbid", stepTimeout),
+		Heal:       p.steps(top["heal"], "wait forbid overdue", stepTimeout),
 		Checks:     p.steps(top["checks"], "forbid overdue", stepTimeout),
 		listed:     p.plans(top["plans"]),
 		Draw:       p.draw(top["draw"]),
 		Seed:       p.seed(top["seed"], 1),
 		Repeat:     p.number(top["repeat"], 1, 1, MaxRepeat),
 		Confirm:    p.number(top["confirm"], 2, 0, MaxRepeat),
+		Strict:     p.boolean(top["strict"]),
+		Control:    p.boolean(top["control"]),
+		Sometimes:  p.patterns(top["sometimes"]),
+		Depends:    p.globs(top["depends"]),
 	}
 	if f.EndsWithLoad = p.text(top["duration"]) == "load"; !f.EndsWithLoad {
 		f.Duration = p.duration(top["duration"], 0)
+	}
+	f.Load = p.steps(top["load"], "wait forbid at check overdue", max(stepTimeout, f.Duration))
+	f.Explore = p.explore(top["explore"], f.Probes)
+	if e := top["may-end"]; e.Given() {
+		f.MayEnd = new(p.target(e, p.names(e), false, false))
 	}
 	f.targets, f.Warnings = p.targets, p.warnings
 	if p.Count == 0 {
@@ -215,6 +230,9 @@ func (p *parser) contradictions(f *File, top map[string]entry) {
 			p.problem(l.Line, `"when" waits only while the load runs or "duration" lasts; give one of them`)
 		}
 	}
+	if slices.ContainsFunc(f.Faults(), func(l Listed) bool { return l.Get("phase") != "" }) {
+		f.checkCarried(&p.reader)
+	}
 	checks := slices.DeleteFunc(slices.Clone(f.Load), func(s Step) bool { return !s.Check })
 	if checks = append(checks, f.Checks...); len(checks) == 0 {
 		p.problem(1, `a campaign needs "checks", or no trial could fail`)
@@ -235,7 +253,7 @@ func (f *File) CheckRunnable() error {
 	case f.HasSpec() && len(f.Ready) == 0:
 		r.problem(f.spec.line, `"spec" needs "ready", the steps that pass when the guests have booted`)
 	}
-	if f.Plans() == 0 {
+	if len(f.listed)+f.Draw.Plans == 0 {
 		r.problem(1, `a campaign needs "plans" or "draw"`)
 	}
 	return r.err()
@@ -259,7 +277,7 @@ func (f *File) checkGuests(r *reader, guests []string) {
 		_, err := u.Resolve(guests, 0, func(name string) ([]string, error) {
 			switch _, probe := f.Probes[name]; {
 			case probe && !u.probes:
-				return nil, errors.New("a probe cannot use a probe")
+				return nil, errors.New(`a probe cannot use a probe, and neither can "may-end"`)
 			case name == Match && !u.match:
 				return nil, errors.New(`only "guests" and "to" of a fault with "when" can be match`)
 			case !probe && name != Match:

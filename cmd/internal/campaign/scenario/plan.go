@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"regexp"
@@ -33,6 +34,30 @@ type Plan struct {
 	Name   string
 	Seed   uint64 // is handed to the commands
 	Faults []Fault
+	// Phased says that the cluster heals after the faults of each phase, and that the load goes on meanwhile.
+	Phased bool
+}
+
+// Phases returns the faults by their phases, in order. There is at least one.
+func (p Plan) Phases() [][]Fault {
+	byPhase := map[int][]Fault{}
+	for _, f := range p.Faults {
+		phase := max(f.valid().Phase, 1)
+		byPhase[phase] = append(byPhase[phase], f)
+	}
+	if len(byPhase) == 0 {
+		return [][]Fault{nil}
+	}
+	var phases [][]Fault
+	for _, phase := range slices.Sorted(maps.Keys(byPhase)) {
+		phases = append(phases, byPhase[phase])
+	}
+	return phases
+}
+
+// HasPhases reports whether a fault names its phase.
+func HasPhases(faults []Fault) bool {
+	return slices.ContainsFunc(faults, func(f Fault) bool { return f.Get("phase") != "" })
 }
 
 // listedPlan is an entry of "plans".
@@ -50,7 +75,15 @@ type Draw struct {
 }
 
 // Plans returns the number of plans.
-func (f *File) Plans() int { return len(f.listed) + f.Draw.Plans }
+func (f *File) Plans() int { return max(len(f.listed)+f.Draw.Plans, f.ControlPlan()) }
+
+// ControlPlan returns the number of the control, or 0. It comes last, so that it changes no other plan.
+func (f *File) ControlPlan() int {
+	if !f.Control {
+		return 0
+	}
+	return len(f.listed) + f.Draw.Plans + 1
+}
 
 // Draws reports whether the file has a menu of faults.
 func (f *File) Draws() bool { return len(f.Draw.from) > 0 }
@@ -65,29 +98,43 @@ func (f *File) Faults() (all []Listed) {
 
 // Plan returns a plan for a cluster with these guests. It depends only on them, the file, its seed and the number.
 func (f *File) Plan(number int, guests []string) Plan {
-	var key [32]byte
-	binary.LittleEndian.PutUint64(key[:], f.Seed)
-	binary.LittleEndian.PutUint64(key[8:], uint64(number))
-	d := drawing{Rand: rand.New(rand.NewChaCha8(key)), guests: slices.Sorted(slices.Values(guests))}
+	d := f.drawing(number, guests)
 	p := Plan{Number: number, Seed: d.seed()}
-	if number <= len(f.listed) {
+	switch {
+	case number <= len(f.listed):
 		l := f.listed[number-1]
 		p.Name, p.Seed = cmp.Or(l.name, fmt.Sprint("plan ", number)), cmp.Or(l.seed, p.Seed)
 		for _, listed := range l.faults {
 			p.Faults = append(p.Faults, d.fix(listed.Fault))
 		}
-		return p
+	case number == f.ControlPlan():
+		p.Name = "control"
+	default:
+		p.Name, p.Faults = fmt.Sprint("drawn ", number-len(f.listed)), d.faults(f.Draw)
 	}
-	p.Name = fmt.Sprint("drawn ", number-len(f.listed))
-	want := f.Draw.least + d.IntN(f.Draw.most-f.Draw.least+1)
-	for tries := 0; len(p.Faults) < want && tries < want*redraws; tries++ {
-		next := d.fix(f.Draw.from[d.IntN(len(f.Draw.from))].Fault)
-		if !slices.ContainsFunc(p.Faults, func(other Fault) bool { return d.collide(next, other) }) {
-			p.Faults = append(p.Faults, next)
+	p.Phased = HasPhases(p.Faults)
+	return p
+}
+
+func (f *File) drawing(number int, guests []string) drawing {
+	var key [32]byte
+	binary.LittleEndian.PutUint64(key[:], f.Seed)
+	binary.LittleEndian.PutUint64(key[8:], uint64(number))
+	return drawing{Rand: rand.New(rand.NewChaCha8(key)), guests: slices.Sorted(slices.Values(guests))}
+}
+
+func (d drawing) faults(of Draw) (faults []Fault) {
+	want := of.least + d.IntN(of.most-of.least+1)
+	for tries := 0; len(faults) < want && tries < want*redraws; tries++ {
+		next := d.fix(of.from[d.IntN(len(of.from))].Fault)
+		if !slices.ContainsFunc(faults, func(other Fault) bool { return d.collide(next, other) }) {
+			faults = append(faults, next)
 		}
 	}
-	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return cmp.Compare(a.valid().At, b.valid().At) })
-	return p
+	slices.SortStableFunc(faults, func(a, b Fault) int {
+		return cmp.Or(cmp.Compare(a.valid().Phase, b.valid().Phase), cmp.Compare(a.valid().At, b.valid().At))
+	})
+	return faults
 }
 
 // valid is Strike for a fault that has been checked.
@@ -134,6 +181,9 @@ func (d drawing) fix(listed Fault) Fault {
 func (d drawing) collide(f, g Fault) bool {
 	a, b := f.valid(), g.valid()
 	if place := injection.PlaceOf(a.Fault); place == injection.Wire || place != injection.PlaceOf(b.Fault) {
+		return false
+	}
+	if a.Guests == nil || b.Guests == nil || max(a.Phase, 1) != max(b.Phase, 1) { // commands on the host have no guests
 		return false
 	}
 	if a.When == nil && b.When == nil && (a.At > b.At+b.Lasts()+slack || b.At > a.At+a.Lasts()+slack) {
@@ -203,8 +253,8 @@ func (p *parser) draw(of entry) (d Draw) {
 		if !ranged {
 			most = least
 		}
-		if ends[0], err = parseNumber(least, 1, maxFaults); err == nil {
-			ends[1], err = parseNumber(most, ends[0], maxFaults)
+		if ends[0], err = parseNumber(least, 1, MaxFaults); err == nil {
+			ends[1], err = parseNumber(most, ends[0], MaxFaults)
 		}
 		return ends, err
 	})

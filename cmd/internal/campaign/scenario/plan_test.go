@@ -95,7 +95,11 @@ func TestSimpler(t *testing.T) {
 			"partition guests=a for=10ms to=b", "partition guests=a for=10ms to=c",
 		},
 		"kind: partition, shape: halves, for: 19ms":         nil,
-		"kind: power-cut, guests: a, for: 1s, after: 600ms": nil,
+		"kind: power-cut, guests: a, for: 1s, after: 600ms": {"power-cut guests=a for=1s after=300ms"},
+		"kind: delay, guests: a, to: b, for: 10ms, delay: 1s, probability: 0.5": {
+			"delay guests=a to=b for=10ms delay=500ms probability=0.5",
+			"delay guests=a to=b for=10ms delay=1s probability=0.25",
+		},
 	} {
 		if got := (scenario.Plan{Faults: only(t, fault).Simpler(guests)}).Texts(); !slices.Equal(got, want) {
 			t.Errorf("%s:\n%s", fault, strings.Join(got, "\n"))

@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"fmt"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -52,6 +53,9 @@ func (r *reader) entries(of entry) (all []entry) {
 func (r *reader) fields(of entry, known string) map[string]entry {
 	keys, found := strings.Fields(known), map[string]entry{}
 	for _, e := range r.entries(of) {
+		if dashed := strings.ReplaceAll(e.Key, "_", "-"); slices.Contains(keys, dashed) {
+			e.Key = dashed
+		}
 		if of.Knows(e, keys) {
 			found[e.Key] = e
 		}
@@ -166,6 +170,33 @@ func (r *reader) number(e entry, otherwise, least, most int) int {
 }
 
 func (r *reader) pattern(e entry) *regexp.Regexp { return parsed(r, e, r.text(e), nil, parsePattern) }
+
+func (r *reader) boolean(e entry) bool { return parsed(r, e, r.text(e), false, typed.Bool) }
+
+// list returns the elements of a list of single values. One value counts as a list.
+func (r *reader) list(of entry) []entry {
+	if of.Is(yaml.ScalarNode) {
+		return []entry{of}
+	}
+	return r.items(of, of.Key, maxSteps)
+}
+
+func (r *reader) patterns(of entry) (all []*regexp.Regexp) {
+	for _, e := range r.list(of) {
+		all = append(all, r.pattern(e))
+	}
+	return all
+}
+
+func (r *reader) globs(of entry) (all []string) {
+	for _, e := range r.list(of) {
+		all = append(all, parsed(r, e, r.text(e), "", func(s string) (string, error) {
+			_, err := filepath.Match(s, "")
+			return s, err
+		}))
+	}
+	return all
+}
 
 // parsePattern ignores the line break that ends a block of text in YAML, because no line of a console has one.
 func parsePattern(s string) (*regexp.Regexp, error) {

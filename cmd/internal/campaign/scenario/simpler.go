@@ -12,6 +12,8 @@ import (
 const (
 	// shortest is where the halving of a fault's time ends. The moment of an injection varies by about as much.
 	shortest = 10 * time.Millisecond
+	// rarest is where the halving of a probability ends.
+	rarest = 0.01
 	// maxSingles is the longest list of guests of which each is tried alone, and each is left out.
 	maxSingles = 8
 )
@@ -25,6 +27,17 @@ func (f Fault) Simpler(guests []string) (all []Fault) {
 	}
 	if count := s.Fault.GetCount(); count > 1 {
 		all = append(all, f.with("count", strconv.FormatUint(count/2, 10)))
+	}
+	for key, d := range [...]time.Duration{
+		time.Duration(s.Fault.GetAfterMs()) * time.Millisecond, time.Duration(s.Fault.GetDelayUs()) * time.Microsecond,
+		time.Duration(s.Fault.GetJitterUs()) * time.Microsecond,
+	} {
+		if half := (d / 2).Truncate(time.Millisecond); half >= shortest {
+			all = append(all, f.with([...]string{"after", "delay", "jitter"}[key], formatDuration(half)))
+		}
+	}
+	if half := s.Fault.GetProbability() / 2; half >= rarest {
+		all = append(all, f.with("probability", strconv.FormatFloat(half, 'f', -1, 64)))
 	}
 	if s.Fault.GetShape() == "" { // with other guests, a shape is another fault, and not a smaller one
 		for _, fewer := range subsets(s.Guests, guests) {

@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"errors"
+	"maps"
 	"math"
 	"path/filepath"
 	"slices"
@@ -126,9 +127,11 @@ func (f *File) checkSpec(r *reader, s *spec.Spec) {
 			disks = append(disks, d.Name)
 		}
 	}
-	steps := slices.Concat(f.Ready, f.Setup, f.Load, f.Heal, f.Checks)
-	for _, probe := range f.Probes {
-		steps = append(steps, probe)
+	steps := f.steps()
+	for _, l := range f.Faults() {
+		if strike := l.Sample().valid(); l.Get("run") != "" {
+			steps = append(steps, Step{Line: l.Line, Run: l.Get("run"), In: *strike.Guests})
+		}
 	}
 	for _, step := range steps {
 		in := step.In.Candidates(guests)
@@ -145,4 +148,9 @@ func (f *File) checkSpec(r *reader, s *spec.Spec) {
 			r.problem(l.Line, "disk: no guest has a disk %q", disk)
 		}
 	}
+}
+
+// steps returns all steps of the file, with the probes.
+func (f *File) steps() []Step {
+	return slices.AppendSeq(slices.Concat(f.Ready, f.Setup, f.Load, f.Heal, f.Checks), maps.Values(f.Probes))
 }

@@ -9,7 +9,6 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"fermata/protocol/text"
-	"fermata/protocol/typed"
 )
 
 const (
@@ -41,6 +40,9 @@ type Step struct {
 // InGuests reports whether the step is done once for each guest.
 func (s Step) InGuests() bool { return s.Host == "" && s.Wait == 0 }
 
+// OnlyForbids reports whether the step has nothing to wait for, but looks at what consoles have shown so far.
+func (s Step) OnlyForbids() bool { return s.Forbid != nil && s.Expect == nil }
+
 // stepKeys are the keys that steps have everywhere.
 const stepKeys = "name in user run host type expect timeout "
 
@@ -59,7 +61,7 @@ func (p *parser) step(of entry, moreKeys string, timeout time.Duration, probes b
 		Line: of.Line, User: p.text(f["user"]), Run: p.text(f["run"]), Host: p.text(f["host"]),
 		Type: strings.TrimRight(p.text(f["type"]), "\n"), Expect: p.pattern(f["expect"]), Forbid: p.pattern(f["forbid"]),
 		Wait: p.duration(f["wait"], 0), At: p.duration(f["at"], 0), Timeout: p.duration(f["timeout"], timeout),
-		Check: parsed(&p.reader, f["check"], p.text(f["check"]), false, typed.Bool),
+		Check: p.boolean(f["check"]),
 		In:    p.target(f["in"], p.names(f["in"]), probes, false),
 	}
 	overdue := p.text(f["overdue"])

@@ -1,5 +1,5 @@
-// Package search has the two searches of a campaign: for a smaller sequence that still fails, and for the place in a
-// series at which failures begin. It does no I/O, and knows nothing about faults or checkpoints.
+// Package search has the searches of a campaign: for a smaller sequence that still fails, for the place in a series at
+// which failures begin, for rare states, and among crash states. It does no I/O.
 package search
 
 import "slices"

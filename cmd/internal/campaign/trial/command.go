@@ -70,8 +70,20 @@ func (v *visit) varsOf(guest string) map[string]string {
 	return vars
 }
 
+// script returns a command of the file as a shell gets it.
+func (s Stage) script(command string) string {
+	if s.File.Strict {
+		return "set -e; " + command
+	}
+	return command
+}
+
 // runInGuest runs the command of a step through ssh.
 func (v *visit) runInGuest(ctx context.Context, s scenario.Step, guest string) result {
+	return v.runScript(ctx, s, guest, v.script(s.Run))
+}
+
+func (v *visit) runScript(ctx context.Context, s scenario.Step, guest, script string) result {
 	session, discard, err := v.logIn(ctx, account{guest, s.User})
 	if err != nil {
 		return unknown("no login: %v", err)
@@ -82,13 +94,15 @@ func (v *visit) runInGuest(ctx context.Context, s scenario.Step, guest string) r
 	}
 	output := &tail{limit: tailBytes}
 	returned := ifHanging(ctx, discard)
-	status, err := session.Run(ctx, line+"; "+s.Run, nil, output, output)
+	status, err := session.Run(ctx, line+"; "+script, nil, output, output)
 	returned()
 	switch {
 	case err == nil:
 		return exited(status, output)
-	case ctx.Err() != nil:
+	case ctx.Err() != nil && expired(ctx):
 		return overdue(s, "it has not ended", output.String())
+	case ctx.Err() != nil:
+		return cutShort(output.String())
 	}
 	discard()
 	r := unknown("the connection has ended: %v", err)
@@ -99,7 +113,7 @@ func (v *visit) runInGuest(ctx context.Context, s scenario.Step, guest string) r
 // runOnHost runs the command of a step with sh. Its process group ends with it. stdout may be nil.
 func (v *visit) runOnHost(ctx context.Context, s scenario.Step, stdout io.Writer) result {
 	output := &tail{limit: tailBytes}
-	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", s.Host)
+	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", v.script(s.Host))
 	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = v.File.Dir, output, output, drainTime
 	if stdout != nil {
 		cmd.Stdout = stdout
@@ -119,6 +133,8 @@ func (v *visit) runOnHost(ctx context.Context, s scenario.Step, stdout io.Writer
 		return exited(state.ExitCode(), output)
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return overdue(s, "it has not ended", output.String())
+	case ctx.Err() != nil && cmd.Process != nil:
+		return cutShort(output.String())
 	}
 	r := unknown("%v", err) // a signal from elsewhere says nothing about the guests
 	r.output = output.String()

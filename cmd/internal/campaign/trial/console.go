@@ -15,6 +15,7 @@ import (
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
+	"fermata/cmd/internal/campaign/verdict"
 	"fermata/protocol/api"
 	"fermata/protocol/attach"
 	"fermata/protocol/fault"
@@ -204,25 +205,44 @@ func (v *visit) useConsole(ctx context.Context, s scenario.Step, guest string) r
 	if s.Type == "" {
 		return v.scan(ctx, s, guest, 0, nil, nil)
 	}
-	c, input := v.consoleOf(guest), scenario.Expand(s.Type, v.varsOf(guest))
-	var from uint64
-	var err error
 	answer := &watch{pattern: s.Expect, guests: []string{guest}, found: make(chan sighting, 1)}
 	if s.Expect != nil {
 		defer v.addWatch(answer)()
-		from, _, err = v.readLog(ctx, guest, c.read.Load(), false, io.Discard)
-		c.read.Store(from)
 	}
-	if err == nil {
-		err = v.attach(ctx, guest, input+"\n")
-	}
-	switch {
+	switch t, err := v.typeLine(ctx, s, guest); {
 	case err != nil:
 		return unknown("cannot type: %v", err)
 	case s.Expect == nil:
 		return result{verdict: outcome.Pass, ran: true}
+	default:
+		return v.scan(ctx, s, guest, t.from, t.echo, answer.found)
 	}
-	return v.scan(ctx, s, guest, from, strings.Split(input, "\n"), answer.found)
+}
+
+// typing says where the answer to a typed line is.
+type typing struct {
+	guest string
+	from  uint64   // position in the log
+	echo  []string // lines to skip there
+}
+
+func (v *visit) typeLine(ctx context.Context, s scenario.Step, guest string) (t typing, err error) {
+	c, input := v.consoleOf(guest), scenario.Expand(s.Type, v.varsOf(guest))
+	if t = (typing{guest: guest, echo: strings.Split(input, "\n")}); s.Expect != nil {
+		t.from, _, err = v.readLog(ctx, guest, c.read.Load(), false, io.Discard)
+		c.read.Store(t.from)
+	}
+	v.mu.Lock()
+	for _, line := range t.echo {
+		if line != "" {
+			v.echoes[line] = true
+		}
+	}
+	v.mu.Unlock()
+	if err == nil {
+		err = v.attach(ctx, guest, input+"\n")
+	}
+	return t, err
 }
 
 // scan looks for the patterns of a step. It skips the echo of the lines that were typed, which often contain them.
@@ -236,7 +256,7 @@ func (v *visit) scan(
 		case len(typed) > 0 && strings.HasSuffix(line, typed[0]):
 			typed = typed[1:]
 		case s.Forbid != nil && s.Forbid.MatchString(line):
-			r.verdict, r.reason = outcome.Fail, "the console shows "+quote(line)
+			r.verdict, r.reason = outcome.Fail, "the console shows "+verdict.Quote(line)
 		case s.Expect != nil && s.Expect.MatchString(line):
 			r.verdict = outcome.Pass
 		}
@@ -257,7 +277,9 @@ func (v *visit) scan(
 		r = unknown("the node has dropped a part of the console")
 	case r.verdict != "":
 	case s.Expect != nil && expired(ctx):
-		r = overdue(s, "the console has not shown "+quote(s.Expect.String()), "")
+		r = overdue(s, "the console has not shown "+verdict.Quote(s.Expect.String()), "")
+	case s.Expect != nil && ctx.Err() != nil:
+		r = cutShort("")
 	case err == nil:
 		r = unknown("the guest has ended")
 	default:
@@ -272,5 +294,3 @@ func expired(ctx context.Context) bool {
 	deadline, set := ctx.Deadline()
 	return set && time.Until(deadline) < time.Millisecond
 }
-
-func quote(s string) string { return `"` + text.Clip(s, 200) + `"` }

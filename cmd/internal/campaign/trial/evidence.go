@@ -2,12 +2,16 @@ package trial
 
 import (
 	"bufio"
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
+	"time"
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/pcapng"
@@ -58,7 +62,7 @@ func (v *visit) trace(ctx context.Context, network string, to io.Writer) error {
 	if err != nil {
 		return err
 	}
-	stream, err := v.Operator.Trace(ctx, &api.TraceRequest{Cluster: v.Cluster, Network: network})
+	stream, err := v.Operator.Trace(ctx, &api.TraceRequest{Cluster: v.Cluster, Network: network, Struck: true})
 	for size := 0; err == nil; {
 		var chunk *api.TraceChunk
 		if chunk, err = stream.Recv(); err != nil {
@@ -102,6 +106,11 @@ func (v *visit) keep(ctx context.Context, t outcome.Trial, relative string, capt
 		e.Captures = append(e.Captures, filepath.Join(relative, c.name))
 		problem(c.name, c.err)
 	}
+	v.keepConsoles(ctx, e, relative, problem)
+	return e
+}
+
+func (v *visit) keepConsoles(ctx context.Context, e *outcome.Evidence, relative string, problem func(string, error)) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTime) // the next rewind empties the consoles
 	defer cancel()
 	for _, guest := range v.Guests {
@@ -113,7 +122,35 @@ func (v *visit) keep(ctx context.Context, t outcome.Trial, relative string, capt
 		kept := outcome.Console{Guest: guest, Path: filepath.Join(relative, name), Tail: end.String()}
 		e.Consoles = append(e.Consoles, kept)
 	}
-	return e
+}
+
+// timelineFile has a line of JSON for each event so far, for commands on the host.
+const timelineFile = "timeline.jsonl"
+
+// events returns the timeline so far, in order.
+func (v *visit) events() (begun time.Time, all []outcome.Event) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	all = append([]outcome.Event{}, v.timeline...)
+	slices.SortStableFunc(all, func(a, b outcome.Event) int { return cmp.Compare(a.AtUS, b.AtUS) })
+	return v.begun, all
+}
+
+// writeTimeline brings the timelineFile up to date. Its times can be compared with those that a load has noted.
+func (v *visit) writeTimeline() {
+	type line struct {
+		UnixNS int64 `json:"unix_ns"`
+		outcome.Event
+	}
+	begun, events := v.events()
+	if err := v.create(timelineFile, func(w io.Writer) (err error) {
+		for i := 0; i < len(events) && err == nil; i++ {
+			err = json.NewEncoder(w).Encode(line{begun.UnixNano() + 1000*int64(events[i].AtUS), events[i]})
+		}
+		return err
+	}); err != nil {
+		v.lose(oneLine("the timeline cannot be written: " + err.Error()))
+	}
 }
 
 // harmless writes only what cannot command a terminal, because people look at logs with cat.

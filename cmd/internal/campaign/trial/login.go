@@ -3,6 +3,7 @@ package trial
 import (
 	"cmp"
 	"context"
+	"maps"
 	"time"
 
 	"fermata/cmd/internal/access"
@@ -41,6 +42,11 @@ func (v *visit) logOut(guests []string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, guest := range guests {
+		if b, known := v.boots[guest]; known {
+			b.end()
+		}
+		delete(v.boots, guest)
+		maps.DeleteFunc(v.typed, func(_ string, t typing) bool { return t.guest == guest })
 		for a, l := range v.logins {
 			if a.guest == guest {
 				l.end()

@@ -7,6 +7,7 @@ import (
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
+	"fermata/cmd/internal/campaign/verdict"
 	"fermata/internal/yamlwalk"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -41,11 +42,11 @@ func Prepare(ctx context.Context, s Stage, dir string, tell func(string)) error 
 }
 
 func unprepared(f *scenario.File, phase string, s scenario.Step, r result) error {
-	class, reason := fault.Invalid, describe(phase+" step", s.Name, r.guest, r.reason)
+	class, reason := fault.Invalid, verdict.Describe(phase+" step", s.Name, r.guest, r.reason)
 	if r.late || phase == "ready" && (s.Forbid == nil || r.verdict != outcome.Fail) {
 		class = fault.Deadline
 	}
-	return fault.New(class, "%s:%d: %s", f.Path, s.Line, text.Shown(withLastLine(reason, r.output)))
+	return fault.New(class, "%s:%d: %s", f.Path, s.Line, text.Shown(verdict.WithLastLine(reason, r.output)))
 }
 
 // Rehearse asks the coordinator whether it could inject the faults of the file, and changes nothing. Its refusals come
@@ -73,7 +74,7 @@ func Rehearse(ctx context.Context, s Stage) error {
 
 func (s Stage) rehearse(ctx context.Context, f scenario.Fault) error {
 	strike, err := f.Strike()
-	if err != nil {
+	if err != nil || strike.Fault.GetKind() == scenario.CommandKind {
 		return err
 	}
 	var tried []string

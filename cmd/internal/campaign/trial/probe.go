@@ -9,6 +9,7 @@ import (
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
+	"fermata/cmd/internal/campaign/verdict"
 	"fermata/protocol/wait"
 )
 
@@ -41,7 +42,8 @@ func (v *visit) probe(ctx context.Context, name string) (found []string, err err
 	})
 	said := name + ": " + strings.Join(found, ", ")
 	if len(found) == 0 {
-		said = describe("probe", name, last.guest, "it has found no guest within "+s.Timeout.String()+": "+last.reason)
+		said = verdict.Describe("probe", name, last.guest,
+			"it has found no guest within "+s.Timeout.String()+": "+last.reason)
 		err = errors.New(said)
 	}
 	v.note(begun, outcome.Event{Kind: outcome.ProbeEvent, DurationUS: micros(time.Since(begun)), Text: said})
@@ -57,7 +59,7 @@ func (v *visit) ask(ctx context.Context, s scenario.Step) (found []string, why r
 		}
 		found = strings.Fields(strings.ReplaceAll(names.String(), ",", " "))
 		if i := slices.IndexFunc(found, func(g string) bool { return !slices.Contains(v.Guests, g) }); i >= 0 {
-			return nil, unknown("it prints %s, which is no guest", quote(found[i]))
+			return nil, unknown("it prints %s, which is no guest", verdict.Quote(found[i]))
 		}
 		return slices.Compact(slices.Sorted(slices.Values(found))), unknown("it prints nothing")
 	}

@@ -22,6 +22,7 @@ type result struct {
 	verdict        outcome.Verdict
 	ran            bool // at least in part
 	late           bool // its time was up
+	halted         bool // the trial has ended it
 	reason, output string
 	begun          time.Time
 	took           time.Duration
@@ -41,26 +42,12 @@ func overdue(s scenario.Step, what, output string) result {
 	return r
 }
 
+func cutShort(output string) result {
+	return result{verdict: outcome.Inconclusive, ran: true, halted: true, reason: "it was cut short", output: output}
+}
+
 func oneLine(s string) string {
 	return text.Clip(strings.ReplaceAll(strings.ToValidUTF8(s, "\uFFFD"), "\n", "; "), 500)
-}
-
-// describe returns a sentence such as `check "alive" in g1: exit status 1`.
-func describe(what, name, guest, reason string) string {
-	if guest != "" {
-		guest = " in " + guest
-	}
-	return what + " " + quote(name) + guest + ": " + reason
-}
-
-// withLastLine adds the last line of a step's output to the reason for its failure, unless that quotes it already.
-func withLastLine(reason, output string) string {
-	output = strings.TrimSpace(output)
-	last := output[strings.LastIndexByte(output, '\n')+1:]
-	if last == "" || strings.HasSuffix(reason, quote(last)) {
-		return reason
-	}
-	return reason + ", after it printed " + quote(last)
 }
 
 // attempt does a step once, in one guest or on the host.
@@ -125,7 +112,7 @@ func (v *visit) record(kind outcome.EventKind, s scenario.Step, r result) {
 	if !r.passed() {
 		e.Text += ": " + r.reason
 	}
-	if kind == outcome.CheckEvent || s.Check {
+	if kind == outcome.CheckEvent || s.Check || kind == outcome.HealEvent && s.OverdueFails {
 		e.Verdict = r.verdict
 	}
 	if e = v.note(r.begun, e); e.Verdict == "" {
@@ -139,7 +126,7 @@ func (v *visit) record(kind outcome.EventKind, s scenario.Step, r result) {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.checks = append(v.checks, c)
+	v.facts.Checks = append(v.facts.Checks, c)
 }
 
 // firstProblem returns the first result that is no pass.

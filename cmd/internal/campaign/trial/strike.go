@@ -3,15 +3,17 @@ package trial
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
+	"fermata/cmd/internal/campaign/verdict"
 	"fermata/protocol/api"
+	"fermata/protocol/fault"
 	"fermata/protocol/injection"
 	"fermata/protocol/wait"
 )
@@ -23,33 +25,44 @@ const callTime = 30 * time.Second
 type strike struct {
 	scenario.Strike
 	report outcome.Fault
+	facts  verdict.Fault
 	watch  *watch    // nil: it is timed, or cannot be injected
 	sent   bool      // the coordinator may have injected it
 	id     string    // empty: it has not said so
 	begun  time.Time // when it said so
+
+	unwatched map[string]error // guests of a power cut whose disks could not be watched
+	undo      []string         // where a command is still to be undone; "" is the host
+	then      func()           // is called once it has struck; may be nil
 }
 
 func newStrike(f scenario.Fault) *strike {
 	s := &strike{report: outcome.Fault{Kind: f.Get("kind"), Text: f.String(), Settings: f}}
 	var err error
 	s.Strike, err = f.Strike()
+	s.facts = verdict.Fault{Text: s.report.Text, Triggered: s.When != nil, Lingers: s.Lasts() == 0 || s.boots()}
 	s.fail(err)
 	return s
 }
 
 func (s *strike) fail(err error) {
-	if err != nil && s.report.Problem == "" {
-		s.report.Problem = oneLine(err.Error())
+	if err != nil && s.facts.Problem == "" {
+		s.facts.Problem = oneLine(err.Error())
 	}
 }
 
-func (s *strike) timed() bool { return s.When == nil && s.report.Problem == "" }
+func (s *strike) timed() bool { return s.When == nil && s.facts.Problem == "" }
+
+// boots reports whether the fault takes the memory of its guests.
+func (s *strike) boots() bool {
+	return slices.Contains([]string{injection.Kill, injection.PowerCut, injection.Reset}, s.Fault.GetKind())
+}
 
 var errTooLate = errors.New("the load ended before it began")
 
 // arm attaches to the consoles in which a fault waits for its pattern.
 func (v *visit) arm(ctx context.Context, s *strike) {
-	if s.When == nil || s.report.Problem != "" {
+	if s.When == nil || s.facts.Problem != "" {
 		return
 	}
 	guests, err := s.On.Resolve(v.Guests, s.Fault.GetSeed(), v.lookup(ctx, ""))
@@ -70,13 +83,20 @@ func (v *visit) await(ctx, window context.Context, s *strike) {
 	case seen = <-s.watch.found:
 	case <-window.Done():
 		if len(s.watch.found) == 0 {
-			s.fail(errors.New("no console has shown its pattern"))
+			s.fail(errors.New("no console has shown its pattern" + v.whyUnseen()))
 			return
 		}
 		seen = <-s.watch.found
 	}
 	v.note(seen.at, outcome.Event{Kind: outcome.ConsoleEvent, Guest: seen.guest, Text: oneLine(seen.line)})
 	v.inject(ctx, s, seen.at, seen.guest)
+}
+
+func (s Stage) whyUnseen() string {
+	if slices.ContainsFunc(s.File.Load, func(l scenario.Step) bool { return l.Run != "" }) {
+		return `; "when" sees the output of "run" only if that goes to /dev/console`
+	}
+	return ""
 }
 
 // inject injects a fault at its time after from. match is the guest that has shown its pattern.
@@ -92,9 +112,14 @@ func (v *visit) inject(ctx context.Context, s *strike, from time.Time, match str
 	if s.fail(err); err != nil {
 		return
 	}
+	s.report.Guests, s.facts.Targets, s.facts.From = f.GetGuests(), f.GetGuests(), v.since(time.Now())
+	if s.isCommand() {
+		v.command(ctx, s)
+		return
+	}
 	call, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTime)
 	defer cancel()
-	s.sent, s.report.Guests = true, f.GetGuests()
+	s.sent = true
 	injected, err := v.Operator.Inject(call, &api.InjectRequest{Cluster: v.Cluster, Fault: f})
 	if s.fail(err); err != nil {
 		return
@@ -120,6 +145,9 @@ func (s Stage) aim(strike scenario.Strike, lookup scenario.Lookup) (f *api.Fault
 
 // follow returns when an injected fault is over, or ctx has ended.
 func (v *visit) follow(ctx context.Context, s *strike) {
+	if s.isCommand() && s.report.Injected && wait.For(ctx, time.Until(s.begun.Add(s.Lasts()))) == nil {
+		_ = v.undoCommand(ctx, s) // clear tries again
+	}
 	if s.id == "" {
 		return
 	}
@@ -133,10 +161,13 @@ func (v *visit) follow(ctx context.Context, s *strike) {
 // struck lets steps know what a fault has just done to their guests.
 func (v *visit) struck(s *strike) {
 	kind := s.Fault.GetKind()
-	if kind == injection.Kill || kind == injection.PowerCut || kind == injection.Reset {
+	if s.boots() {
 		v.logOut(s.report.Guests)
 	}
-	if kind == injection.Kill || kind == injection.PowerCut || kind == injection.Pause {
+	if s.then != nil {
+		defer s.then()
+	}
+	if slices.Contains([]string{injection.Kill, injection.PowerCut, injection.Pause, injection.Freeze}, kind) {
 		v.mu.Lock()
 		defer v.mu.Unlock()
 		for _, guest := range s.report.Guests {
@@ -146,47 +177,107 @@ func (v *visit) struck(s *strike) {
 }
 
 // clear ends all faults, also after ctx has ended, and takes their counts.
-func (v *visit) clear(ctx context.Context, strikes []*strike) error {
-	if !slices.ContainsFunc(strikes, func(s *strike) bool { return s.sent }) {
-		return nil
+func (v *visit) clear(ctx context.Context, strikes []*strike) (err error) {
+	ctx = context.WithoutCancel(ctx)
+	if slices.ContainsFunc(strikes, func(s *strike) bool { return s.sent || s.unwatched != nil }) {
+		call, cancel := context.WithTimeout(ctx, callTime)
+		defer cancel()
+		var cleared *api.Injections
+		cleared, err = v.Operator.ClearInjections(call, &api.ClearInjectionsRequest{Cluster: v.Cluster})
+		v.mu.Lock()
+		clear(v.stopped)
+		v.mu.Unlock()
+		for _, s := range strikes {
+			if s.id != "" {
+				s.fail(err)
+				v.count(s, cleared.GetInjections())
+			}
+		}
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTime)
-	defer cancel()
-	cleared, err := v.Operator.ClearInjections(ctx, &api.ClearInjectionsRequest{Cluster: v.Cluster})
-	v.mu.Lock()
-	clear(v.stopped)
-	v.mu.Unlock()
-	for _, s := range strikes {
-		if s.id != "" {
-			s.fail(err)
-			v.count(s, cleared.GetInjections())
+	for _, s := range slices.Backward(strikes) { // only now are all guests there for it
+		if s.isCommand() && s.report.Injected {
+			err = errors.Join(err, v.undoCommand(ctx, s))
+			v.noteFault(s)
 		}
 	}
 	return err
 }
 
-// count completes the report of an injected fault that has just been cleared.
-func (v *visit) count(s *strike, all []*api.Injection) {
-	s.report.ForUS = micros(min(s.Lasts(), time.Since(s.begun)))
-	guests := s.report.Guests
-	if len(guests) == 0 {
-		guests = []string{""}
-	}
-	for _, guest := range guests {
+// noteFault puts a fault that is over into the timeline.
+func (v *visit) noteFault(s *strike) {
+	lasted := min(s.Lasts(), time.Since(s.begun))
+	s.report.ForUS, s.facts.To = micros(lasted), v.since(s.begun)+lasted
+	for _, guest := range placesOf(s) {
 		e := outcome.Event{Kind: outcome.FaultEvent, DurationUS: s.report.ForUS, Guest: guest, Text: s.report.Text}
 		s.report.AtUS = v.note(s.begun, e).AtUS
 	}
+}
+
+// placesOf returns the guests of a fault, or "" if it has none.
+func placesOf(s *strike) []string {
+	if len(s.report.Guests) == 0 {
+		return []string{""}
+	}
+	return s.report.Guests
+}
+
+// count completes the report of an injected fault that has just been cleared.
+func (v *visit) count(s *strike, all []*api.Injection) {
+	v.noteFault(s)
 	i := slices.IndexFunc(all, func(in *api.Injection) bool { return in.GetId() == s.id })
 	if i < 0 {
 		s.fail(errors.New("its hits are unknown"))
 		return
 	}
-	s.report.Hits, s.report.Details = all[i].GetHits(), all[i].GetDetails()
-	switch {
-	case s.report.Hits > 0:
-	case len(all[i].GetUnknown()) > 0:
-		s.fail(errors.New("its hits are unknown: " + strings.Join(all[i].GetUnknown(), "; ")))
-	default:
-		s.fail(errors.New("it has hit nothing"))
+	in, r := all[i], &s.report
+	r.Hits, r.GuestHits, r.Details, r.LostWrites = in.GetHits(), in.GetGuestHits(), in.GetDetails(), in.GetLostWrites()
+	s.facts.Hits, s.facts.GuestHits = r.Hits, r.GuestHits
+	s.facts.Unknown, s.facts.Failures = in.GetUnknown(), in.GetFailures()
+	if links := in.GetLinks(); len(links) > 0 { // a shape may arrange guests that it does not cut off
+		s.facts.Targets = slices.DeleteFunc(slices.Clone(r.Guests), func(guest string) bool {
+			return !slices.ContainsFunc(links, func(l *api.Link) bool { return l.GetFrom() == guest || l.GetTo() == guest })
+		})
+	}
+	for _, guest := range r.Guests {
+		if err := s.unwatched[guest]; err != nil && r.LostWrites == 0 && s.Fault.GetAfterMs() == 0 {
+			s.fail(fmt.Errorf("the writes of %s before it were not watched: %w", guest, err))
+		}
 	}
 }
+
+// watchDisks lets the power cuts among strikes lose what is written from now on.
+func (v *visit) watchDisks(ctx context.Context, strikes []*strike) {
+	var guests []string
+	unwatched := map[string]error{}
+	for _, s := range strikes {
+		switch s.Fault.GetKind() {
+		case injection.DiskWatch: // the plan says when
+			return
+		case injection.PowerCut:
+			if s.Guests != nil { // or it is refused
+				guests = append(guests, s.Guests.Candidates(v.Guests)...)
+			}
+		}
+	}
+	guests = slices.Compact(slices.Sorted(slices.Values(guests)))
+	ctx, cancel := context.WithTimeout(ctx, callTime)
+	defer cancel()
+	for i, err := range each(guests, func(guest string) (err error) {
+		f := &api.Fault{Kind: injection.DiskWatch, Guests: []string{guest}, ForMs: forever}
+		_ = wait.Backoff(ctx, firstPause, longestPause, func() (bool, error) { // a lazy disk has to arrive first
+			_, err = v.Operator.Inject(ctx, &api.InjectRequest{Cluster: v.Cluster, Fault: f})
+			return fault.ClassOf(err) != fault.Busy, nil
+		})
+		return err
+	}) {
+		unwatched[guests[i]] = err
+	}
+	for _, s := range strikes {
+		if s.Fault.GetKind() == injection.PowerCut {
+			s.unwatched = unwatched
+		}
+	}
+}
+
+// forever is the time of a fault that the trial ends itself, in milliseconds.
+const forever = uint64(injection.MaxTime / time.Millisecond)

@@ -15,6 +15,7 @@ import (
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/trial"
 	"fermata/cmd/internal/operatortest"
+	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait/waittest"
 )
@@ -49,7 +50,16 @@ func TestVerdicts(t *testing.T) {
 		{open, "signal: killed", "checks: [{host: kill -9 $$}]", nil},
 		{open, "has not ended within 20ms", "checks: [{host: sleep 600, timeout: 20ms}]", nil},
 		{fail, "has not ended within 20ms", "checks: [{host: sleep 600, timeout: 20ms, overdue: fail}]", nil},
-		{pass, "", passes + "load: [{host: 'false'}]", nil},
+		{open, "before any fault: exit status 1", passes + "load: [{host: 'false'}]", nil},
+		{pass, "", passes + "load: [{host: 'false'}]", []string{reset}},
+		{open, "no load was at work", passes + "load: [{wait: 1ns}]", []string{"{kind: reset, guests: busy, at: 1ns}"}},
+		{fail, "it has not ended", passes + "heal: [{host: sleep 600, timeout: 20ms, overdue: fail}]", nil},
+		{pass, "", "checks: [{host: 'false; true'}]", nil},
+		{fail, "exit status 1", "strict: true\nchecks: [{host: 'false; true'}]", nil},
+		{pass, "", "checks: [{host: grep -q unix_ns.*reset $FERMATA_TRIAL_DIR/timeline.jsonl}]", []string{reset}},
+		{pass, "", "checks: [{host: test -e undone}]", []string{"{host: touch it, undo: mv it undone, for: 1ms}"}},
+		{open, "exit status 3", passes, []string{"{host: exit 3}"}},
+		{open, `"undo" of`, fails, []string{"{host: 'true', undo: 'false', for: 1ms}"}},
 		{open, `load "no-such-program"`, passes + "load: [{host: no-such-program}]", nil},
 		{fail, `check "false"`, "load: [{host: 'false', check: true}]", nil},
 		{pass, "", passes + "heal: [{host: 'test -e once || ! touch once'}]", nil},
@@ -58,12 +68,12 @@ func TestVerdicts(t *testing.T) {
 		{open, "no login", "checks: [{run: 'true', timeout: 1s}]", nil},
 		{pass, "", "checks: [{host: test $FERMATA_SEED.$FERMATA_TRIAL.$FERMATA_CLUSTER = 42.7.demo}]", nil},
 	} {
-		newWorld(t).want(c.verdict, c.reason, c.text, c.faults...)
+		newWorld(t).want(c.verdict, c.reason, c.text+"\nprobes: {busy: {host: sleep 0.3; echo a}}", c.faults...)
 	}
 }
 
 func TestPhases_ComeInOrder(t *testing.T) {
-	text := "load: [{host: 'test -e reset && " + until("flip") + " && ! test -e clear', check: true}]\n" +
+	text := "load: [{host: 'test -e reset && " + until("pause") + " && ! test -e clear', check: true}]\n" +
 		"heal: [{host: test -e clear && touch healed}]\nchecks: [{host: test -e healed}]"
 	got := newWorld(t).want(pass, "", text, "{kind: flip, guests: b, at: 30ms}", reset,
 		"{kind: pause, guests: a, at: 31ms, for: 50ms}")
@@ -140,6 +150,64 @@ func TestConsoleChecks(t *testing.T) {
 	w.print("a", "panic\nfine\n")
 	w.trimmed = len("panic\n")
 	w.want(open, "dropped a part", "checks: [{in: a, forbid: panic}]")
+}
+
+func TestForbidInTheLoad_SeesAllOfTheTrial(t *testing.T) {
+	newWorld(t).want(fail, "b: lost",
+		"load: [{forbid: 'b: lost', check: true}, {in: b, at: 50ms, type: say lost, expect: lost}]")
+}
+
+func TestGuests_ThatEndAreNoticed(t *testing.T) {
+	type status = *api.GuestStatus
+	ends := func(how api.GuestEnding) func(status) {
+		return func(g status) { g.State, g.Ending, g.Reason = api.GuestState_GUEST_STATE_DEAD, how, "why" }
+	}
+	panics := ends(api.GuestEnding_GUEST_ENDING_PANICKED)
+	boots := func(n uint64) func(status) { return func(g status) { g.Resets = &api.GuestResets{Count: n} } }
+	for _, c := range []struct {
+		verdict      outcome.Verdict
+		reason, text string
+		change       func(status)
+	}{
+		{fail, `check "no guest crashes" in a: why`, passes, panics},
+		{pass, "", passes + "may_end: a", panics},
+		{open, "powered itself off", passes, ends(api.GuestEnding_GUEST_ENDING_POWERED_OFF)},
+		{open, "may be the cause", fails, ends(api.GuestEnding_GUEST_ENDING_UNSPECIFIED)},
+		{open, "has restarted", fails, func(g status) { g.Epoch++ }},
+		{pass, "", passes, boots(2)},
+		{open, "has booted again", passes, boots(3)},
+	} {
+		w := newWorld(t)
+		w.Edit = func(cluster *api.Cluster) {
+			if w.has("reset") {
+				c.change(cluster.GetGuests()[1])
+			}
+		}
+		w.want(c.verdict, c.reason, c.text, reset)
+	}
+}
+
+func TestPowerCut_HasItsDisksWatchedFromTheStart(t *testing.T) {
+	newWorld(t).want(pass, "", "load: [{host: test -e disk-watch && "+until("power-cut")+", check: true}]",
+		"{kind: power-cut, guests: a, at: 1ms, for: 1ms}")
+}
+
+func TestPhases_CarryTheLoad(t *testing.T) {
+	server, guests := operatortest.WithGuests(t)
+	w := worldOf(t, server)
+	w.dir = guests.Dir
+	w.want(pass, "", `
+load:
+  - {in: a, run: 'echo >>~/starts; sleep 600', check: true}
+  - {in: b, type: say begun, expect: ended}
+heal: [{host: test -e a/starts && echo >>heals}]
+checks: [{host: 'test $(cat a/starts heals | wc -l) = 3'}]
+`, "{kind: flip, guests: a}", "{kind: flip, guests: b, phase: 2}")
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if n := strings.Count(w.logs["b"], "say begun"); n != 1 {
+		t.Errorf("the load was typed %d times", n)
+	}
 }
 
 func TestEvidence(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
+	"fermata/cmd/internal/campaign/verdict"
 	"fermata/protocol/api"
 )
 
@@ -41,8 +42,10 @@ type visit struct {
 	stopped  map[string]time.Time // until when a fault keeps a guest from running; guarded by mu
 	begun    time.Time            // guarded by mu
 	timeline []outcome.Event      // guarded by mu
-	checks   []outcome.Check      // guarded by mu
-	doubts   []string             // why a pass would prove nothing; guarded by mu
+	facts    verdict.Facts        // without the faults; guarded by mu
+	typed    map[string]typing    // the carried loads that are at work at consoles; guarded by mu
+	echoes   map[string]bool      // all lines that were typed; guarded by mu
+	boots    map[string]boot      // guarded by mu
 }
 
 // newVisit connects to nothing yet. The connections do not end with ctx, so that commands can be ended in good order.
@@ -53,6 +56,7 @@ func newVisit(ctx context.Context, s Stage, trial int, seed uint64, dir string) 
 			"FERMATA_CLUSTER": s.Cluster, "FERMATA_TRIAL": decimal(trial), "FERMATA_SEED": decimal(seed),
 		},
 		logins: map[account]*login{}, consoles: map[string]*console{}, stopped: map[string]time.Time{},
+		typed: map[string]typing{}, boots: map[string]boot{}, echoes: map[string]bool{},
 	}
 	v.life, v.leave = context.WithCancel(context.WithoutCancel(ctx))
 	return v
@@ -78,7 +82,14 @@ func (v *visit) note(at time.Time, e outcome.Event) outcome.Event {
 func (v *visit) doubt(reason string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.doubts = append(v.doubts, reason)
+	v.facts.Doubts = append(v.facts.Doubts, reason)
+}
+
+// since returns the time of a moment in the trial.
+func (v *visit) since(at time.Time) time.Duration {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return at.Sub(v.begun)
 }
 
 // each calls do for all items at once, and returns the results in their order.

@@ -1,0 +1,175 @@
+package engine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+
+	"fermata/cmd/internal/campaign/outcome"
+	"fermata/cmd/internal/campaign/results"
+	"fermata/cmd/internal/campaign/scenario"
+	"fermata/cmd/internal/campaign/search"
+	"fermata/cmd/internal/campaign/trial"
+	"fermata/protocol/api"
+)
+
+// exploration is a search from checkpoints. All that it knows follows from the stored trials, and from the checkpoints
+// that exist.
+type exploration struct {
+	*Engine
+	frontier search.Frontier
+	states   map[int]*explored // by the trial that has reached them; 0 is the campaign's checkpoint
+	steps    int
+	control  outcome.Tally
+	failed   *outcome.Trial // the first
+	repeats  int            // of its plan, from the campaign's checkpoint
+}
+
+type explored struct {
+	outcome.Trial
+	tried map[string]int // by scenario.Shape
+}
+
+func (s *explored) signature() string {
+	if s.Step == nil {
+		return key(nil)
+	}
+	return key(s.Step.Signature)
+}
+
+func key(s outcome.Signature) string { return fmt.Sprintf("%q", map[string]string(s)) } // fmt sorts the keys
+
+// Explore runs as many trials as the file draws plans. Each adds faults to a rare state, and keeps a checkpoint if that
+// leads to a new one. The search ends at the first failure, whose path is then confirmed from the beginning.
+func (e *Engine) Explore(ctx context.Context) error {
+	if e.Results.State.Finished {
+		return nil
+	}
+	if err := e.Prepare(ctx); err != nil {
+		return err
+	}
+	x := &exploration{Engine: e, states: map[int]*explored{0: {tried: map[string]int{}}}}
+	x.frontier.Add(0, key(nil), true)
+	if err := x.recall(ctx); err != nil {
+		return err
+	}
+	e.Observer.Doing("exploring from " + e.Results.State.Checkpoint)
+	l := e.lane()
+	for x.failed == nil && x.steps < e.File.Draw.Plans {
+		if err := x.step(ctx, l); err != nil {
+			return resumable(err)
+		}
+	}
+	if x.failed != nil && x.repeats < e.File.Confirm {
+		if err := errors.Join(x.leave(ctx, l), e.Repeat(ctx, PlanOf(*x.failed), e.File.Confirm-x.repeats)); err != nil {
+			return resumable(err)
+		}
+	}
+	e.Results.State.Finished = true
+	return e.Results.Save()
+}
+
+// leave removes the branch of a lane that is no longer needed.
+func (e *Engine) leave(ctx context.Context, l *lane) error {
+	if l.rewinds || l.Cluster == "" {
+		return nil
+	}
+	return remove(ctx, e.Operator, l.Cluster)
+}
+
+// ownCheckpoints returns the campaign's checkpoints whose labels say what, by their IDs.
+func (e *Engine) ownCheckpoints(ctx context.Context, what string) (map[string]bool, error) {
+	all, err := e.Operator.ListCheckpoints(ctx, &api.ListCheckpointsRequest{})
+	found := map[string]bool{}
+	for _, c := range all.GetCheckpoints() {
+		if owns(e.Results.State.Cluster, c.GetCluster()) && strings.Contains(c.GetLabel(), ": "+what) &&
+			c.GetId() != e.Results.State.Checkpoint {
+			found[c.GetId()] = c.GetDamage() == ""
+		}
+	}
+	return found, err
+}
+
+// recall goes through the stored trials, and deletes the checkpoints that an interrupted one has left.
+func (x *exploration) recall(ctx context.Context) error {
+	intact, err := x.ownCheckpoints(ctx, trial.StateLabel)
+	if err != nil {
+		return err
+	}
+	for t, err := range x.Results.Trials() {
+		if err != nil {
+			return err
+		}
+		if t.Step != nil {
+			x.learn(t, intact[t.Step.Checkpoint])
+			delete(intact, t.Step.Checkpoint)
+		} else if x.failed != nil && t.Plan == x.failed.Plan {
+			x.repeats++
+		}
+	}
+	for id := range intact {
+		err = errors.Join(err, deleteCheckpoint(ctx, x.Operator, id))
+	}
+	return err
+}
+
+// learn takes in a trial of the search. exists says whether the checkpoint that it has kept still does.
+func (x *exploration) learn(t outcome.Trial, exists bool) {
+	if t.Plan == x.File.ControlPlan() {
+		x.control.Count(t.Verdict)
+	} else if from := x.states[t.Step.From]; from != nil {
+		x.steps++
+		from.tried[scenario.Shape(PlanOf(t).Faults[len(from.Faults):])]++
+		x.frontier.Use(from.signature())
+	}
+	s := &explored{Trial: t, tried: map[string]int{}}
+	switch {
+	case t.Verdict == outcome.Fail && x.failed == nil:
+		x.failed = &t
+	case t.Step.Checkpoint != "":
+		s.Timeline, x.states[t.Number] = nil, s
+		x.frontier.Add(t.Number, s.signature(), exists)
+	case x.states[t.Step.From] != nil && s.signature() != x.states[t.Step.From].signature():
+		x.frontier.Use(s.signature())
+	}
+}
+
+// step runs one trial.
+func (x *exploration) step(ctx context.Context, l *lane) error {
+	f, state := x.File, x.Results.State
+	number := f.FirstDrawn() + x.steps
+	from := x.states[x.frontier.Draw(rand.New(rand.NewPCG(f.Seed, uint64(number))))]
+	plan := f.Step(number, state.Guests, PlanOf(from.Trial).Faults, from.tried)
+	canGrow := len(plan.Phases()) < f.Explore.Depth && len(plan.Faults) < scenario.MaxFaults
+	if f.Control && x.control.Trials() < results.Wanted(f, outcome.Tally{}) {
+		from, canGrow = x.states[0], false
+		plan = scenario.Plan{Number: f.ControlPlan(), Name: "control", Seed: plan.Seed, Phased: true}
+	}
+	checkpoint := state.Checkpoint
+	if from.Step != nil {
+		checkpoint = from.Step.Checkpoint
+	}
+	isNew := func(s outcome.Signature) bool { return canGrow && !x.frontier.Knows(key(s)) }
+	t, err := l.runAs(ctx, trial.Onward(from.Trial, isNew), checkpoint, x.order(plan))
+	if err != nil {
+		return err
+	}
+	var unused []string
+	if t.Verdict != outcome.Pass && t.Step.Checkpoint != "" { // nothing may build on a state of which little is known
+		unused, t.Step.Checkpoint = append(unused, t.Step.Checkpoint), ""
+	}
+	if err := x.store(t); err != nil {
+		return err
+	}
+	x.learn(t, true)
+	x.Observer.Ended(t, x.steps, f.Draw.Plans)
+	for _, worn := range x.frontier.Trim(f.Explore.Checkpoints) {
+		unused = append(unused, x.states[worn].Step.Checkpoint)
+	}
+	for _, id := range unused {
+		err = errors.Join(err, deleteCheckpoint(ctx, x.Operator, id))
+	}
+	return err
+}

@@ -1,0 +1,142 @@
+package campaign
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"fermata/cmd/internal/campaign/outcome"
+	"fermata/protocol/fault"
+)
+
+func TestRun_ControlAndSometimes(t *testing.T) {
+	r := newRig(t)
+	const plans = "checks: [{host: 'true'}]\nplans: [{faults: [{kind: reset, guests: a}]}]\n"
+	c := r.run(exitInconclusive, r.file(boots+plans+"control: true\nload: [{host: exit 2}]"))
+	if wantVerdicts(t, c, "pass 1 of 1", "inconclusive 1 of 1"); c.Control.Trial != 1 || c.Loads[0].Failed != 2 {
+		t.Errorf("%+v, want that the control runs first, and shows the broken load", c)
+	}
+	r.out += "2"
+	c = r.run(exitInconclusive, r.file(boots+plans+"sometimes: [^guest, elected]"))
+	junit, err := os.ReadFile(filepath.Join(r.out, "junit.xml"))
+	if c.Passed != 1 || !slices.Equal(c.Unseen(), []string{"elected"}) || !strings.Contains(string(junit), `errors="1"`) {
+		t.Errorf("%+v; %s, %v", c, junit, err)
+	}
+}
+
+func TestRun_ResultsBelongToTheirFiles(t *testing.T) {
+	r := newRig(t)
+	write := func(name, text string) { must(t, os.WriteFile(filepath.Join(r.dir, name), []byte(text), 0o700)) }
+	names := []string{"vmlinuz", "audit", "data.txt"}
+	for _, name := range names {
+		write(name, "#!/bin/sh\n")
+	}
+	file := r.file(`spec: {name: s, guests: [{name: a, memory: 16MiB, kernel: vmlinuz}]}
+ready: [{expect: ^guest}]
+depends: "*.txt"
+checks: [{host: ./audit >>log}]
+plans: [{name: x}]`)
+	r.run(0, file)
+	for _, name := range names {
+		write(name, "#!/bin/sh\nfalse\n")
+		if e := r.want(fault.Mismatch.ExitCode(), "run", file, "--out", r.out); !strings.Contains(e.stderr, name) {
+			t.Errorf("%+v, want that it names %s", e, name)
+		}
+		write(name, "#!/bin/sh\n")
+		write("log", name)
+		r.run(0, file)
+	}
+	write("more.txt", "")
+	must(t, os.Remove(filepath.Join(r.dir, "vmlinuz")))
+	if e := r.want(fault.Mismatch.ExitCode(), "run", file, "--out", r.out); !strings.Contains(e.stderr, "vmlinuz, ") {
+		t.Errorf("%+v, want that it names the missing file and the new one", e)
+	}
+}
+
+func TestExplore_WithoutANewStateIsNoPass(t *testing.T) {
+	r := newRig(t)
+	r.want(exitInconclusive, "explore", "--out", r.out, r.file(boots+
+		"explore: {patterns: tpyo}\ndraw: {plans: 2, from: [{kind: reset, guests: a}]}\nchecks: [{host: 'true'}]"))
+}
+
+// The fake node has no disks, so each instant has one state.
+func TestCrashes_ChecksEachPlanWithOneCutOnABranch(t *testing.T) {
+	r := newRig(t)
+	const menu = "from: [{kind: power-cut, guests: busy, at: 1ms, for: 1s}, {kind: flip, guests: any}]"
+	const rest = "load: [{host: echo >$FERMATA_TRIAL_DIR/acked; sleep 600}]\n" +
+		"probes: {busy: {host: test -e $FERMATA_TRIAL_DIR/acked && echo a}}\n" +
+		"checks: [{name: bug, host: test -e $FERMATA_TRIAL_DIR/instant/acked && test $FERMATA_TRIAL != 2}]\n"
+	c := document[outcome.Campaign](r, exitFailed, "crashes", "--states", "3", "--out", r.out,
+		r.file(boots+rest+"draw: {plans: 20, faults: 1..2, "+menu+"}"))
+	if c.Passed != 2 || len(c.Crashes) != 3 || c.Crashes[1].Smallest.Lost != "none" || len(r.clusters()) > 0 ||
+		len(r.checkpoints()) != 3 { // the first, the state that has failed, and the evidence
+		t.Errorf("%+v, checkpoints %v", c, r.checkpoints())
+	}
+	r.want(0, "repeat", r.out, "2")
+	r.want(fault.NotFound.ExitCode(), "repeat", r.out, "1")
+	r.want(2, "shrink", r.out)
+}
+
+// threeInOrder has a bug that needs resets of c, b and a, in that order.
+const threeInOrder = boots + `probes:
+  stage:
+    host: sh stage.sh SEEN
+explore: {probes: stage, checkpoints: 2}
+draw: {plans: 30, from: [{kind: reset, guests: any}]}
+confirm: 1
+checks: [{name: bug, host: 'test "$(sh stage.sh SEEN)" != a'}]
+`
+
+// stageScript prints how far the guests' whole past has come with these resets.
+const stageScript = `past() { for from in $(sed -n 's/^from //p' $1); do (past $from.seen); done; cat $1; }
+for guest in $(past $1 | sed -n 's/^reset --guests \(.\).*/\1/p'); do
+	case $stage$guest in c|cb|ba) stage=$guest;; esac
+done
+echo $stage
+`
+
+func TestExplore_FindsAPathThatRepeatAndShrinkTake(t *testing.T) {
+	r := newRig(t)
+	must(t, os.WriteFile(filepath.Join(r.dir, "stage.sh"), []byte(stageScript), 0o600))
+	file := r.file(threeInOrder)
+	c := document[outcome.Campaign](r, exitFailed, "explore", file, "--out", r.out)
+	failed := c.Tree[slices.IndexFunc(c.Tree, func(t outcome.Twig) bool { return t.Verdict == outcome.Fail })]
+	path := c.Plans[len(c.Plans)-1]
+	if failed.Depth < 3 || len(path.Faults) != failed.Depth || path.Repeats() != "2 of 2" || !c.Complete {
+		t.Fatalf("%+v", c)
+	}
+	if kept := r.checkpoints(); len(kept) > 1+2+path.Failed {
+		t.Errorf("checkpoints %v, want the first, two states, and those of the failures", kept)
+	}
+	if e := r.want(exitFailed, "explore", file, "--out", r.out); !strings.Contains(e.stdout, ". . reset guests=") ||
+		len(r.trials()) != c.Trials() {
+		t.Errorf("%+v, want the tree, and no further trial", e)
+	}
+	r.want(fault.Mismatch.ExitCode(), "run", file, "--out", r.out)
+	r.want(exitFailed, "repeat", r.out, fmt.Sprint(failed.Trial))
+	shrunk := document[outcome.Shrunk](r, 0, "shrink", r.out, "--tries", "1").Plan.Faults
+	for i, guest := range "cba" {
+		if len(shrunk) != 3 || !strings.Contains(shrunk[i], "guests="+string(guest)) {
+			t.Fatalf("the shrunk path is %q", shrunk)
+		}
+	}
+}
+
+func TestSearches_RefuseByName(t *testing.T) {
+	r := &rig{t: t, dir: t.TempDir(), address: "unix:nobody"}
+	const cut = "plans: [{faults: [{kind: power-cut, guests: a, for: 1s, torn: true}]}]\n"
+	for _, tc := range [][3]string{
+		{"explore", threeInOrder + "load: [{name: client, host: x}]", `load "client" runs on the host`},
+		{"explore", threeInOrder + "load: [{in: stage, type: x}]", "cannot follow a probe"},
+		{"explore", boots + resetOfB, `needs "explore"`},
+		{"crashes", boots + resetOfB, "need a plan with a power-cut"},
+		{"crashes", threeInOrder + cut, `cannot be combined with "torn"`},
+	} {
+		if e := r.want(2, tc[0], r.file(tc[1])); !strings.Contains(e.stderr, tc[2]) {
+			t.Errorf("%+v, want %q", e, tc[2])
+		}
+	}
+}

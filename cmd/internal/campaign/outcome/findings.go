@@ -1,0 +1,62 @@
+package outcome
+
+import (
+	"fmt"
+	"strings"
+
+	"fermata/internal/plural"
+)
+
+// mostWrites limits the writes that a sentence lists.
+const mostWrites = 8
+
+// Findings returns sentences about what the verdicts of a campaign rest on.
+func (c Campaign) Findings() (all []string) {
+	say := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
+	if p := c.Control; p != nil && p.Verdict() == Pass {
+		say("The control without faults has passed, %s.", p.Repeats())
+	} else if p != nil {
+		say("Even the control without faults has not passed, so the other verdicts say little: %s", p.Reason)
+	}
+	for _, l := range c.Loads {
+		if l.Failed > 0 {
+			say(`Load "%s" has failed in %d of %s.`, l.Name, l.Failed, plural.Count(l.Trials, "trial"))
+		}
+	}
+	if cuts := c.PowerCuts; cuts.Struck > 0 {
+		say("A disk has lost unflushed writes in %d of %s.", cuts.Lossy, plural.Count(cuts.Struck, "power cut"))
+	}
+	for _, s := range c.Sometimes {
+		if s.Trials == 0 {
+			say(`No trial has shown "%s", which "sometimes" asks for.`, s.Pattern)
+		} else {
+			say(`"%s" was shown in %s.`, s.Pattern, plural.Count(s.Trials, "trial"))
+		}
+	}
+	if c.Barren {
+		say(`No trial has reached a new state; look at the patterns and probes of "explore".`)
+	}
+	for _, in := range c.Crashes {
+		if b := in.Smallest; b != nil {
+			say(`Instant %d, trial %d: check "%s" fails if %s loses %s.`, in.Number, b.Trial, b.Check, in.Guest, b.loss())
+		}
+		if !in.Whole {
+			say("Instant %d has further states, which were not checked.", in.Number)
+		}
+	}
+	return all
+}
+
+func (b Breach) loss() string {
+	if len(b.Writes) == 0 {
+		return "only its memory, and no write of a disk"
+	}
+	var parts []string
+	for _, w := range b.Writes[:min(len(b.Writes), mostWrites)] {
+		parts = append(parts, fmt.Sprintf("write %d (%d bytes at %#x of disk %s)", w.Number, w.Bytes, w.OffsetBytes, w.Disk))
+	}
+	if len(b.Writes) > mostWrites {
+		parts = append(parts, "others; in all, "+b.Lost)
+	}
+	return strings.Join(parts, " and ")
+}

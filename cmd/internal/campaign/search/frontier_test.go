@@ -1,0 +1,47 @@
+package search_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"fermata/cmd/internal/campaign/search"
+)
+
+func TestFrontier_PrefersRareStatesAndGivesUpWornOnes(t *testing.T) {
+	var f search.Frontier
+	for id, uses := range []int{9, 3, 0, 1} {
+		f.Add(id, fmt.Sprint(id), true)
+		for range uses {
+			f.Use(fmt.Sprint(id))
+		}
+	}
+	drawn, random := make([]int, 4), rand.New(rand.NewPCG(1, 1))
+	for range 10_000 {
+		drawn[f.Draw(random)]++
+	}
+	if !slices.IsSorted([]int{1, drawn[0], drawn[1], drawn[3], drawn[2]}) || drawn[2] < 7000 {
+		t.Errorf("the states were drawn %v times", drawn)
+	}
+	if closed := f.Trim(1); !slices.Equal(closed, []int{1, 3}) || !f.Knows("1") {
+		t.Errorf("closed %v, want the most used ones but the first", closed)
+	}
+}
+
+func TestCrashStates_HasEachPrefixAndDistinctSubsets(t *testing.T) {
+	for _, tc := range []struct{ writes, subsets, want int }{{0, 5, 1}, {1, 5, 2}, {3, 99, 8}, {3, 0, 4}, {40, 9, 50}} {
+		states, distinct := search.CrashStates(tc.writes, tc.subsets, 1), map[string]bool{}
+		for i, lost := range states {
+			if distinct[fmt.Sprint(lost)] = true; i <= tc.writes && (len(lost) != i || i > 0 && lost[0] != tc.writes-i+1) {
+				t.Errorf("%+v: state %d loses %v, want the last %[2]d", tc, i, lost)
+			}
+		}
+		if len(states) != tc.want || len(distinct) != tc.want {
+			t.Errorf("%+v: %d states, %d of them distinct", tc, len(states), len(distinct))
+		}
+	}
+	if fmt.Sprint(search.CrashStates(9, 9, 1)) == fmt.Sprint(search.CrashStates(9, 9, 2)) {
+		t.Error("the seed does not matter")
+	}
+}

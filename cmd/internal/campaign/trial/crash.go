@@ -1,0 +1,153 @@
+package trial
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fermata/cmd/internal/campaign/outcome"
+	"fermata/protocol/api"
+	"fermata/protocol/injection"
+	"fermata/protocol/wait"
+)
+
+// Instant is the moment of a power cut, at which a cluster stands still.
+type Instant struct {
+	Guest  string
+	Writes []outcome.Write // that it has not flushed
+}
+
+// instantDir returns the directory with the files that a load has left at an instant, and the consoles until then.
+func instantDir(root string, instant int) string {
+	return filepath.Join(root, "trials", "instant-"+decimal(instant))
+}
+
+// UntilCut returns the way to run a plan until its only power cut, which becomes the instant with a number. The trial
+// has no checks. If it passes, at is filled in, the guest stays down and the others paused. In any case, the caller
+// must clear the faults.
+func UntilCut(number int, at *Instant) Way {
+	return func(ctx context.Context, s Stage, o Order) (outcome.Trial, error) {
+		return conduct(ctx, s, o, func(c *course) error {
+			strikes, begun := c.open(ctx, o.Plan.Faults)
+			cut := strikes[slices.IndexFunc(strikes, func(s *strike) bool { return s.Fault.GetKind() == injection.PowerCut })]
+			running, halt := context.WithCancel(ctx)
+			defer halt()
+			cut.Fault.ForMs, cut.Fault.KeepWrites = forever, true
+			var failure error
+			cut.then = func() {
+				failure = c.standStill(ctx, cut, at)
+				halt()
+			}
+			c.disturb(running, begun, strikes, func() { c.load(running, begun, nil, false) })
+			all, err := c.Operator.ListInjections(ctx, &api.ListInjectionsRequest{Cluster: c.Cluster})
+			for _, s := range strikes {
+				if s.id != "" {
+					s.fail(err)
+					c.count(s, all.GetInjections())
+				} else if s.report.Injected {
+					c.noteFault(s)
+				}
+			}
+			cut.fail(failure)
+			c.forbidInLoad(ctx)
+			c.facts.ChecksFollow = true // those of the load have been cut short
+			c.facts.Checks = slices.DeleteFunc(c.facts.Checks, func(c outcome.Check) bool { return c.Verdict != outcome.Fail })
+			return c.saveInstant(ctx, instantDir(o.Root, number))
+		})
+	}
+}
+
+// standStill pauses the other guests as soon as the power has failed, and ends all other faults.
+func (c *course) standStill(ctx context.Context, cut *strike, at *Instant) error {
+	if len(cut.report.Guests) != 1 {
+		return errors.New("crash states need a power cut of one guest")
+	}
+	at.Guest = cut.report.Guests[0]
+	ctx, cancel := context.WithTimeout(ctx, callTime)
+	defer cancel()
+	keep := []string{cut.id}
+	pause := func(guests []string) (refused []string, err error) {
+		made := each(guests, func(guest string) *api.Injection {
+			f := &api.Fault{Kind: injection.Pause, Guests: []string{guest}, ForMs: forever}
+			in, err := c.Operator.Inject(ctx, &api.InjectRequest{Cluster: c.Cluster, Fault: f})
+			if err != nil {
+				return &api.Injection{Failures: []string{err.Error()}}
+			}
+			return in
+		})
+		for i, in := range made {
+			if keep = append(keep, in.GetId()); in.GetId() == "" {
+				refused, err = append(refused, guests[i]), fmt.Errorf("pause %s: %s", guests[i], in.GetFailures()[0])
+			}
+		}
+		return refused, err
+	}
+	held, _ := pause(slices.DeleteFunc(slices.Clone(c.Guests), func(guest string) bool { // by other faults
+		return guest == at.Guest || c.before[guest].GetState() == api.GuestState_GUEST_STATE_DEAD
+	}))
+	others, err := c.awaitCut(ctx, cut.id, at)
+	if others = slices.DeleteFunc(others, func(id string) bool { return slices.Contains(keep, id) }); len(others) > 0 {
+		_, stuck := c.Operator.ClearInjections(ctx, &api.ClearInjectionsRequest{Cluster: c.Cluster, Ids: others})
+		err = errors.Join(err, stuck)
+	}
+	_, running := pause(held)
+	return errors.Join(err, running)
+}
+
+// awaitCut waits until a power cut has struck, and returns the IDs of all active faults.
+func (c *course) awaitCut(ctx context.Context, id string, at *Instant) (active []string, _ error) {
+	err := wait.Backoff(ctx, 5*time.Millisecond, longestPause, func() (done bool, _ error) {
+		all, err := c.Operator.ListInjections(ctx, &api.ListInjectionsRequest{Cluster: c.Cluster})
+		active, at.Writes = nil, nil
+		for _, in := range all.GetInjections() {
+			if in.GetActive() {
+				active = append(active, in.GetId())
+			}
+			if in.GetId() != id {
+				continue
+			}
+			done = in.GetHits() > 0 || !in.GetActive() || len(in.GetFailures()) > 0
+			for i, w := range in.GetUnflushed() {
+				at.Writes = append(at.Writes,
+					outcome.Write{Number: i + 1, Disk: w.GetDisk(), OffsetBytes: w.GetOffsetBytes(), Bytes: w.GetBytes()})
+			}
+		}
+		return done, err
+	})
+	return active, err
+}
+
+func (c *course) saveInstant(ctx context.Context, dir string) (err error) {
+	c.writeTimeline()
+	c.keepConsoles(ctx, &outcome.Evidence{}, "", func(_ string, problem error) { err = errors.Join(err, problem) })
+	if err = errors.Join(err, os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err == nil {
+		err = os.CopyFS(dir, os.DirFS(c.dir))
+	}
+	return err
+}
+
+// InState returns the way to check a crash state, in which the cluster has just been started. faults have led to it.
+// Commands on the host find the files of its instant in the subdirectory "instant".
+func InState(state outcome.CrashState, faults []outcome.Fault) Way {
+	return func(ctx context.Context, s Stage, o Order) (outcome.Trial, error) {
+		t, err := conduct(ctx, s, o, func(c *course) error {
+			files := filepath.Join("..", filepath.Base(instantDir(o.Root, state.Instant)))
+			if err := os.Symlink(files, filepath.Join(c.dir, "instant")); err != nil {
+				return err
+			}
+			c.past, c.down = faults, strings.Join(faults[len(faults)-1].Guests, "")
+			c.begin(nil, true)
+			c.heal(ctx)
+			c.writeTimeline()
+			c.check(ctx)
+			return nil
+		})
+		t.Crash = &state
+		return t, err
+	}
+}

@@ -1,0 +1,80 @@
+package trial
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fermata/cmd/internal/campaign/outcome"
+	"fermata/cmd/internal/campaign/scenario"
+	"fermata/cmd/internal/campaign/verdict"
+	"fermata/protocol/wait"
+)
+
+// endless is the end of a load that nobody can see end.
+const endless = 1000 * time.Hour
+
+// load runs the steps of the load. In a plan with phases, it leaves those to work that can go on by themselves.
+func (v *visit) load(ctx context.Context, begun time.Time, background *carried, phased bool) {
+	var finite []scenario.Step
+	for i, s := range v.File.Load {
+		switch {
+		case s.OnlyForbids():
+		case phased && (s.Run != "" || s.Type != ""):
+			background.start(i, s, begun)
+		default:
+			finite = append(finite, s)
+		}
+	}
+	together(finite, func(s scenario.Step) {
+		if wait.For(ctx, time.Until(begun.Add(s.At))) == nil {
+			for _, r := range v.do(ctx, s, v.attempt) {
+				v.recordLoad(s, r)
+			}
+		}
+	})
+}
+
+// recordLoad is record for a load. Faults may well make it fail, but it must have been at work.
+func (v *visit) recordLoad(s scenario.Step, r result) {
+	v.record(outcome.LoadEvent, s, r)
+	l := verdict.Load{Name: s.Name, Guest: r.guest, From: v.since(r.begun), Ran: r.ran}
+	l.To = l.From + r.took
+	// A command may be meant to run until its time is up. A console that has not answered has not.
+	if !r.passed() && !r.halted && (!r.late || s.Expect != nil) {
+		l.Failure = verdict.WithLastLine(r.reason, r.output)
+	}
+	if s.Type != "" && s.Expect == nil && r.passed() {
+		l.To = endless
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.facts.Loads = append(v.facts.Loads, l)
+}
+
+// forbidInLoad does the steps of the load that only forbid a line. They look at all that was shown while it ran.
+func (v *visit) forbidInLoad(ctx context.Context) {
+	for _, s := range v.File.Load {
+		if !s.OnlyForbids() {
+			continue
+		}
+		for _, r := range v.do(ctx, s, v.attempt) {
+			if v.record(outcome.LoadEvent, s, r); !r.passed() && !s.Check {
+				v.doubt(verdict.Describe("load", s.Name, r.guest, r.reason))
+			}
+		}
+	}
+}
+
+// loadsOf returns one entry for each step.
+func loadsOf(runs []verdict.Load) (all []outcome.Load) {
+	for _, run := range runs {
+		i := slices.IndexFunc(all, func(l outcome.Load) bool { return l.Name == run.Name })
+		if i < 0 {
+			all = append(all, outcome.Load{Name: run.Name, Failure: run.Failure})
+		} else if all[i].Failure == "" {
+			all[i].Failure = run.Failure
+		}
+	}
+	return all
+}

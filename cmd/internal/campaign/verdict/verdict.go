@@ -1,0 +1,177 @@
+// Package verdict decides what a trial has shown. A pass needs evidence: the load was at work, each fault had an effect
+// on each of its targets, the checks ran, and no guest ended unplanned. The package does no I/O, and reads no clock.
+package verdict
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fermata/cmd/internal/campaign/outcome"
+	"fermata/protocol/text"
+)
+
+// Facts are what was observed in a trial. Times count from its beginning.
+type Facts struct {
+	Loads  []Load
+	Faults []Fault
+	Checks []outcome.Check // a guest that has crashed is among them
+
+	// Lost says what has gone wrong with Fermata's nodes or the cluster as a whole. It may be why a check has failed.
+	Lost []string
+	// Doubts are further reasons why a pass would prove nothing, such as a cluster that has not healed.
+	Doubts []string
+
+	HasLoad      bool // the file has one, although it may not have begun
+	Disturbed    bool // faults have preceded the trial
+	ChecksFollow bool // in other trials
+}
+
+// Load is one run of a step of the load, in one guest or on the host.
+type Load struct {
+	Name, Guest string
+	From, To    time.Duration
+	Ran         bool   // at least in part
+	Failure     string // empty if it has succeeded, or was still at work when its time was up
+}
+
+// Fault is a fault of the plan.
+type Fault struct {
+	Text     string
+	Problem  string // why it was not injected
+	From, To time.Duration
+
+	Triggered bool // a console has shown its pattern, so somebody was at work
+	Lingers   bool // a load that comes after its end still meets its effect
+
+	Targets   []string
+	Hits      uint64
+	GuestHits map[string]uint64 // empty: the nodes do not say
+	Unknown   []string          // nodes whose hits are missing
+	Failures  []string          // it has stopped half way
+}
+
+// Of returns the verdict of a trial, and the reason unless it is a pass.
+func Of(f Facts) (outcome.Verdict, string) {
+	lost := slices.Clone(f.Lost)
+	for _, fault := range f.Faults {
+		if len(fault.Failures) > 0 {
+			lost = append(lost, Describe("fault", fault.Text, "", fault.Flaw()))
+		}
+	}
+	failed := f.firstCheck(outcome.Fail)
+	switch {
+	case len(lost) > 0 && failed != "":
+		return outcome.Inconclusive, fmt.Sprintf("%s (which may be the cause of %s)", lost[0], failed)
+	case len(lost) > 0:
+		return outcome.Inconclusive, lost[0]
+	case failed != "" && len(f.Doubts) > 0:
+		return outcome.Fail, fmt.Sprintf("%s (after %s)", failed, f.Doubts[0])
+	case failed != "":
+		return outcome.Fail, failed
+	}
+	if reason := cmp.Or(f.brokenLoad(), f.missedFault(), first(f.Doubts), f.idleFault(), f.openCheck()); reason != "" {
+		return outcome.Inconclusive, reason
+	}
+	return outcome.Pass, ""
+}
+
+func first(reasons []string) string {
+	if len(reasons) == 0 {
+		return ""
+	}
+	return reasons[0]
+}
+
+// Flaw says why the fault has not done what was planned, or returns "".
+func (f Fault) Flaw() string {
+	switch {
+	case len(f.Failures) > 0:
+		return "it has failed: " + strings.Join(f.Failures, "; ")
+	case f.Problem != "":
+		return f.Problem
+	case len(f.Unknown) > 0:
+		return "its hits are unknown: " + strings.Join(f.Unknown, "; ")
+	case f.Hits == 0:
+		return "it has hit nothing"
+	}
+	spared := slices.DeleteFunc(slices.Clone(f.Targets), func(guest string) bool { return f.GuestHits[guest] > 0 })
+	if len(spared) > 0 && len(f.GuestHits) > 0 {
+		return "it has had no effect on " + text.Clip(strings.Join(spared, ", "), 200)
+	}
+	return ""
+}
+
+func (f Facts) missedFault() string {
+	for _, fault := range f.Faults {
+		if flaw := fault.Flaw(); flaw != "" {
+			return Describe("fault", fault.Text, "", flaw)
+		}
+	}
+	return ""
+}
+
+// brokenLoad finds a load that has not run, or whose failure no fault explains.
+func (f Facts) brokenLoad() string {
+	for _, l := range f.Loads {
+		explains := func(fault Fault) bool { return fault.Problem == "" && fault.From <= l.To }
+		switch {
+		case !l.Ran:
+			return Describe("load", l.Name, l.Guest, l.Failure)
+		case l.Failure != "" && !f.Disturbed && !slices.ContainsFunc(f.Faults, explains):
+			return Describe("load", l.Name, l.Guest, "it has failed before any fault: "+l.Failure)
+		}
+	}
+	return ""
+}
+
+// idleFault finds a fault that has struck while no load was at work.
+func (f Facts) idleFault() string {
+	for _, fault := range f.Faults {
+		meets := func(l Load) bool { return fault.From <= l.To && (l.From <= fault.To || fault.Lingers) }
+		if f.HasLoad && !fault.Triggered && !slices.ContainsFunc(f.Loads, meets) {
+			return Describe("fault", fault.Text, "",
+				`no load was at work meanwhile; aim it with "when", or add "wait" to a load that goes on in the background`)
+		}
+	}
+	return ""
+}
+
+func (f Facts) openCheck() string {
+	if len(f.Checks) == 0 && !f.ChecksFollow {
+		return "no check has run"
+	}
+	return f.firstCheck(outcome.Inconclusive)
+}
+
+func (f Facts) firstCheck(v outcome.Verdict) string {
+	for _, c := range f.Checks {
+		if c.Verdict == v {
+			return Describe("check", c.Name, c.Guest, WithLastLine(c.Reason, c.Output))
+		}
+	}
+	return ""
+}
+
+// Describe returns a sentence such as `check "alive" in g1: exit status 1`.
+func Describe(what, name, guest, reason string) string {
+	if guest != "" {
+		guest = " in " + guest
+	}
+	return what + " " + Quote(name) + guest + ": " + reason
+}
+
+// WithLastLine adds the last line of a step's output to the reason for its failure, unless that quotes it already.
+func WithLastLine(reason, output string) string {
+	output = strings.TrimSpace(output)
+	last := output[strings.LastIndexByte(output, '\n')+1:]
+	if last == "" || strings.HasSuffix(reason, Quote(last)) {
+		return reason
+	}
+	return reason + ", after it printed " + Quote(last)
+}
+
+// Quote returns a text as reasons show it.
+func Quote(s string) string { return `"` + text.Clip(s, 200) + `"` }

@@ -1,0 +1,86 @@
+package verdict_test
+
+import (
+	"strings"
+	"testing"
+
+	"fermata/cmd/internal/campaign/outcome"
+	"fermata/cmd/internal/campaign/verdict"
+)
+
+// sound returns the facts of a pass: a load from 10 to 50, a fault from 20 to 30 at two guests, and a check.
+func sound() verdict.Facts {
+	return verdict.Facts{
+		Loads:   []verdict.Load{{Name: "write", From: 10, To: 50, Ran: true}},
+		HasLoad: true,
+		Faults: []verdict.Fault{{
+			Text: "drop", From: 20, To: 30, Targets: []string{"a", "b"},
+			Hits: 3, GuestHits: map[string]uint64{"a": 1, "b": 2},
+		}},
+		Checks: []outcome.Check{{Name: "audit", Verdict: outcome.Pass}},
+	}
+}
+
+func TestOf(t *testing.T) {
+	type facts = *verdict.Facts
+	const pass, fail, open = outcome.Pass, outcome.Fail, outcome.Inconclusive
+	fails := func(f facts) { f.Checks[0].Verdict = fail }
+	breaks := func(f facts) { f.Loads[0].To, f.Loads[0].Failure = 11, "exit status 1" }
+	late := func(f facts) { f.Faults[0].From, f.Faults[0].To = 60, 70 }
+	early := func(f facts) { f.Faults[0].From, f.Faults[0].To = 0, 5 }
+	lingers := func(f facts) { f.Faults[0].Lingers = true }
+	lost := func(f facts) { f.Lost = []string{"node n2 is gone"} }
+	halfWay := func(f facts) { f.Faults[0].Failures = []string{"bad log"} }
+	unhealed := func(f facts) { f.Doubts = []string{"no healing"} }
+	noFaults := func(f facts) { f.Faults = nil }
+	noChecks := func(f facts) { f.Checks = nil }
+	type change = func(facts)
+	for name, tc := range map[string]struct {
+		changes []change
+		want    outcome.Verdict
+		says    string
+	}{
+		"all is well":    {nil, pass, ""},
+		"no load":        {[]change{func(f facts) { f.Loads, f.HasLoad = nil, false }}, pass, ""},
+		"a late load":    {[]change{func(f facts) { f.Loads = nil }}, open, "no load was at work"},
+		"no faults":      {[]change{noFaults}, pass, ""},
+		"a failed check": {[]change{fails}, fail, `check "audit"`},
+		"an open check":  {[]change{func(f facts) { f.Checks[0].Verdict = open }}, open, `check "audit"`},
+		"no check":       {[]change{noChecks}, open, "no check has run"},
+		"later checks":   {[]change{noChecks, func(f facts) { f.ChecksFollow = true }}, pass, ""},
+
+		"a load that has not run":       {[]change{func(f facts) { f.Loads[0].Ran = false }}, open, `load "write"`},
+		"a load that fails too early":   {[]change{breaks}, open, "before any fault: exit status 1"},
+		"a load that fails in control":  {[]change{breaks, noFaults}, open, "before any fault"},
+		"a load that a fault breaks":    {[]change{func(f facts) { f.Loads[0].Failure = "timeout" }}, pass, ""},
+		"a load after earlier faults":   {[]change{breaks, noFaults, func(f facts) { f.Disturbed = true }}, pass, ""},
+		"a broken load, a failed check": {[]change{breaks, fails}, fail, "audit"},
+
+		"a fault after the load":       {[]change{late}, open, "no load was at work"},
+		"a reset after the load":       {[]change{late, lingers}, open, "no load was at work"},
+		"a fault at the load's last":   {[]change{late, func(f facts) { f.Faults[0].Triggered = true }}, pass, ""},
+		"a fault that is over earlier": {[]change{early}, open, "no load was at work"},
+		"a reset before the load":      {[]change{early, lingers}, pass, ""},
+
+		"a refused fault":    {[]change{func(f facts) { f.Faults[0].Problem = "not here" }}, open, "not here"},
+		"no hit":             {[]change{func(f facts) { f.Faults[0].Hits = 0 }}, open, "hit nothing"},
+		"a spared target":    {[]change{func(f facts) { f.Faults[0].GuestHits["b"] = 0 }}, open, "no effect on b"},
+		"older nodes":        {[]change{func(f facts) { f.Faults[0].GuestHits = nil }}, pass, ""},
+		"some hits unknown":  {[]change{func(f facts) { f.Faults[0].Unknown = []string{"n2"} }}, open, "unknown: n2"},
+		"a fault that fails": {[]change{halfWay}, open, "it has failed: bad log"},
+		"and a failed check": {[]change{halfWay, fails}, open, `may be the cause of check "audit"`},
+
+		"a lost node":              {[]change{lost}, open, "node n2"},
+		"and a check that fails":   {[]change{lost, fails}, open, "node n2 is gone (which may be"},
+		"no healing":               {[]change{unhealed}, open, "no healing"},
+		"no healing, failed check": {[]change{unhealed, fails}, fail, "(after no healing)"},
+	} {
+		f := sound()
+		for _, change := range tc.changes {
+			change(&f)
+		}
+		if got, why := verdict.Of(f); got != tc.want || !strings.Contains(why, tc.says) || (why == "") != (got == pass) {
+			t.Errorf("%s: %s, %q; want %s, %q", name, got, why, tc.want, tc.says)
+		}
+	}
+}
