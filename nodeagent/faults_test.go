@@ -118,7 +118,8 @@ func TestBeginFault_RefusesWithoutChangingAnything(t *testing.T) {
 func TestBeginFault_StrikesOnceForEachID(t *testing.T) {
 	b := newRig(t, 2)
 	first := b.inject("a", pauseOf("g1", "g2"))
-	want := &api.FaultState{Id: "a", Active: true, Hits: 2, Whole: &api.Injection{Id: "a"}}
+	want := &api.FaultState{Id: "a", Active: true, Hits: 2, Whole: &api.Injection{Id: "a"},
+		GuestHits: map[string]uint64{"g1": 1, "g2": 1}}
 	if again := b.inject("a", pauseOf("g1", "g2")); !proto.Equal(first, want) || !proto.Equal(again, want) {
 		t.Errorf("states %v and %v, want %v", first, again, want)
 	}
