@@ -35,7 +35,7 @@ func (a *act) injectWire() error {
 }
 
 func (a *act) injectGuest() error {
-	return a.inject(a.pick(a.guests...), a.pick("pause", "freeze", "slow --speed 30%")+" --for 2s")
+	return a.inject(a.pick(a.guests...), a.pick("pause", "slow --speed 30%")+" --for 2s")
 }
 
 func (a *act) injectDisk() error {
