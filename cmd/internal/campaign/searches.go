@@ -20,8 +20,8 @@ func newExploreCommand(o operator) *cobra.Command {
 		Use:   "explore FILE",
 		Short: "Search for failures that need several faults, from checkpoints",
 		Long:  exploreHelp,
-		Example: `  fermata campaign explore ledger.yaml
-  fermata campaign explore ledger.yaml --plans 1000 --seed 2 --out long.results`,
+		Example: `  fermata campaign explore faults.yaml
+  fermata campaign explore faults.yaml --plans 1000 --seed 2 --out long.results`,
 		Args: verb.Names("FILE"),
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
