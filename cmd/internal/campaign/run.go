@@ -223,7 +223,7 @@ func (o operator) begin(ctx context.Context, e *engine.Engine, in results.Inputs
 	case trials > 0 && len(changed) > 0:
 		return taken(e.Results, "an earlier version of "+few(changed))
 	case trials > 0 && len(unknown) > 0:
-		o.Env.Notice("warning: cannot tell whether %s has changed since the earlier trials", text.Shown(few(unknown)))
+		o.Env.Notice("warning: cannot compare %s with what the earlier trials used", text.Shown(few(unknown)))
 	}
 	if state.Cluster != "" && (state.Inputs.Difference(in) != "" || len(changed) > 0) {
 		if _, err := engine.Clean(ctx, e.Operator, state.Cluster); err != nil {

@@ -5,14 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"strings"
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/results"
 	"fermata/cmd/internal/campaign/scenario"
 	"fermata/cmd/internal/campaign/search"
 	"fermata/cmd/internal/campaign/trial"
-	"fermata/protocol/api"
 )
 
 // exploration is a search from checkpoints. All that it knows follows from the stored trials, and from the checkpoints
@@ -69,27 +67,6 @@ func (e *Engine) Explore(ctx context.Context) error {
 	}
 	e.Results.State.Finished = true
 	return e.Results.Save()
-}
-
-// leave removes the branch of a lane that is no longer needed.
-func (e *Engine) leave(ctx context.Context, l *lane) error {
-	if l.rewinds || l.Cluster == "" {
-		return nil
-	}
-	return remove(ctx, e.Operator, l.Cluster)
-}
-
-// ownCheckpoints returns the campaign's checkpoints whose labels say what, by their IDs.
-func (e *Engine) ownCheckpoints(ctx context.Context, what string) (map[string]bool, error) {
-	all, err := e.Operator.ListCheckpoints(ctx, &api.ListCheckpointsRequest{})
-	found := map[string]bool{}
-	for _, c := range all.GetCheckpoints() {
-		if owns(e.Results.State.Cluster, c.GetCluster()) && strings.Contains(c.GetLabel(), ": "+what) &&
-			c.GetId() != e.Results.State.Checkpoint {
-			found[c.GetId()] = c.GetDamage() == ""
-		}
-	}
-	return found, err
 }
 
 // recall goes through the stored trials, and deletes the checkpoints that an interrupted one has left.

@@ -169,3 +169,24 @@ func deleteCheckpoint(ctx context.Context, op api.OperatorClient, id string) err
 		return err
 	}))
 }
+
+// leave removes the branch of a lane that is no longer needed.
+func (e *Engine) leave(ctx context.Context, l *lane) error {
+	if l.rewinds || l.Cluster == "" {
+		return nil
+	}
+	return remove(ctx, e.Operator, l.Cluster)
+}
+
+// ownCheckpoints returns the campaign's checkpoints whose labels say what, by their IDs.
+func (e *Engine) ownCheckpoints(ctx context.Context, what string) (map[string]bool, error) {
+	all, err := e.Operator.ListCheckpoints(ctx, &api.ListCheckpointsRequest{})
+	found := map[string]bool{}
+	for _, c := range all.GetCheckpoints() {
+		if owns(e.Results.State.Cluster, c.GetCluster()) && strings.Contains(c.GetLabel(), ": "+what) &&
+			c.GetId() != e.Results.State.Checkpoint {
+			found[c.GetId()] = c.GetDamage() == ""
+		}
+	}
+	return found, err
+}
