@@ -1,22 +1,25 @@
 package campaign
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/protocol/fault"
+	"fermata/protocol/wait/waittest"
 )
 
 func TestRun_ControlAndSometimes(t *testing.T) {
 	r := newRig(t)
 	const plans = "checks: [{host: 'true'}]\nplans: [{faults: [{kind: reset, guests: a}]}]\n"
 	c := r.run(exitInconclusive, r.file(boots+plans+"control: true\nload: [{host: exit 2}]"))
-	if wantVerdicts(t, c, "pass 1 of 1", "inconclusive 1 of 1"); c.Control.Trial != 1 || c.Loads[0].Failed != 2 {
+	if wantVerdicts(t, c, "inconclusive 1 of 1", "inconclusive 1 of 1"); c.Control.Trial != 1 || c.Loads[0].Failed != 2 {
 		t.Errorf("%+v, want that the control runs first, and shows the broken load", c)
 	}
 	r.out += "2"
@@ -24,6 +27,21 @@ func TestRun_ControlAndSometimes(t *testing.T) {
 	junit, err := os.ReadFile(filepath.Join(r.out, "junit.xml"))
 	if c.Passed != 1 || !slices.Equal(c.Unseen(), []string{"elected"}) || !strings.Contains(string(junit), `errors="1"`) {
 		t.Errorf("%+v; %s, %v", c, junit, err)
+	}
+}
+
+func TestRun_ALoadThatFailsAfterAFaultMustWorkWithout(t *testing.T) {
+	r := newRig(t)
+	const plans = "checks: [{host: 'true'}]\nrepeat: 3\nplans: [{faults: [{kind: reset, guests: a}]}]\n"
+	c := r.run(exitInconclusive, r.file(boots+plans+"load: [{host: echo no such flag; exit 2}]"))
+	if wantVerdicts(t, c, "inconclusive 3 of 3"); !strings.Contains(c.Plans[0].Reason, "without faults, too: exit status 2") {
+		t.Errorf("%+v", c)
+	}
+	r.out += "2"
+	c = r.run(0, r.file(boots+plans+"load: [{host: '! grep reset SEEN && echo >>alone'}]"), "--branches", "2")
+	alone, err := os.ReadFile(filepath.Join(r.dir, "alone"))
+	if wantVerdicts(t, c, "pass 3 of 3"); len(alone) != 1 || exists(r.out, "trials", "1") {
+		t.Errorf("the load has run %d times without faults, want once, and no evidence; %v", len(alone), err)
 	}
 }
 
@@ -58,8 +76,11 @@ plans: [{name: x}]`)
 
 func TestExplore_WithoutANewStateIsNoPass(t *testing.T) {
 	r := newRig(t)
+	const rest = "draw: {plans: 2, from: [{kind: reset, guests: a}]}\nchecks: [{host: 'true'}]"
 	r.want(exitInconclusive, "explore", "--out", r.out, r.file(boots+
-		"explore: {patterns: tpyo}\ndraw: {plans: 2, from: [{kind: reset, guests: a}]}\nchecks: [{host: 'true'}]"))
+		"explore: {patterns: tpyo}\n"+rest))
+	r.want(exitInconclusive, "explore", "--out", r.out+"2", r.file(boots+
+		"probes: {fixed: {host: echo a}}\nexplore: {patterns: ^guest, probes: fixed}\n"+rest))
 }
 
 // The fake node has no disks, so each instant has one state.
@@ -78,6 +99,21 @@ func TestCrashes_ChecksEachPlanWithOneCutOnABranch(t *testing.T) {
 	r.want(0, "repeat", r.out, "2")
 	r.want(fault.NotFound.ExitCode(), "repeat", r.out, "1")
 	r.want(2, "shrink", r.out)
+}
+
+func TestCrashes_ResumesItsControl(t *testing.T) {
+	r := newRig(t)
+	file := r.file(boots + "control: true\nrepeat: 3\nplans: [{faults: [{kind: power-cut, guests: a, for: 1s}]}]\n" +
+		"checks: [{host: 'test $FERMATA_TRIAL != 2 || ! mkdir second || sleep 600'}]")
+	ctx, interrupt := context.WithCancel(t.Context())
+	var command sync.WaitGroup
+	command.Go(func() { r.start(ctx, "crashes", file, "--out", r.out) })
+	waittest.Until(t, patience, "the second trial runs", func() bool { return exists(r.dir, "second") })
+	interrupt()
+	command.Wait()
+	if c := document[outcome.Campaign](r, 0, "crashes", file, "--out", r.out); c.Control.Passed != 3 || c.Passed != 4 {
+		t.Errorf("%+v, control %+v, want three trials of the control and one state", c, c.Control)
+	}
 }
 
 // threeInOrder has a bug that needs resets of c, b and a, in that order.

@@ -51,8 +51,8 @@ func (e *Engine) Crashes(ctx context.Context, limits CrashLimits) error {
 	if err := errors.Join(e.Results.Save(), c.tidy(ctx, kept)); err != nil {
 		return err
 	}
-	if control := e.File.ControlPlan(); control > 0 && !done[control] {
-		if err := e.Repeat(ctx, e.File.Plan(control, state.Guests), e.File.Repeat); err != nil {
+	if control := e.File.ControlPlan(); control > 0 && c.controls < e.File.Repeat {
+		if err := e.Repeat(ctx, e.File.Plan(control, state.Guests), e.File.Repeat-c.controls); err != nil {
 			return resumable(err)
 		}
 	}
@@ -69,9 +69,10 @@ func (e *Engine) Crashes(ctx context.Context, limits CrashLimits) error {
 // crashes is a call of Crashes.
 type crashes struct {
 	*Engine
-	limits  CrashLimits
-	checked int // states
-	failed  bool
+	limits   CrashLimits
+	checked  int // states
+	controls int // trials
+	failed   bool
 }
 
 func (c *crashes) over() bool { return c.checked >= c.limits.States || c.failed && c.limits.FailFast }
@@ -99,8 +100,13 @@ func (c *crashes) recall() (done map[int]bool, kept map[string]bool, _ error) {
 		if err != nil {
 			return nil, nil, err
 		}
-		if done[t.Plan] = true; t.Crash != nil {
+		switch done[t.Plan] = true; {
+		case t.Crash != nil:
 			c.checked, kept[t.Crash.Checkpoint] = c.checked+1, true
+		case t.Plan == c.File.ControlPlan():
+			c.controls++
+		default: // the plan has not reached its instant
+			c.failed = c.failed || t.Verdict == outcome.Fail
 		}
 	}
 	return done, kept, nil
@@ -133,7 +139,7 @@ func (c *crashes) instant(ctx context.Context, l *lane, p scenario.Plan) (err er
 	}()
 	last, _ := c.Results.Last()
 	o := trial.Order{Number: last + 1, Plan: p, Root: c.Results.Path, Keep: true} // it is stored only if it has not passed
-	if in.cut, err = l.runAs(ctx, trial.UntilCut(in.number, &in.at), state.Checkpoint, o); err != nil {
+	if in.cut, err = c.try(ctx, l, trial.UntilCut(in.number, &in.at), state.Checkpoint, o); err != nil {
 		return err
 	}
 	if in.cut.Verdict != outcome.Pass {

@@ -52,6 +52,8 @@ type Engine struct {
 	Branches int                    // trials side by side, each on a branch; 0: one at a time, rewound if that is allowed
 	Rollback bool                   // allow rewinding the cluster of a checkpoint that the file names
 	Command  func(trial int) string // returns the command that repeats a trial
+
+	faultless faultless
 }
 
 func (e *Engine) lane() *lane {
@@ -134,6 +136,11 @@ func (e *Engine) boot(ctx context.Context) error {
 	if err := trial.Prepare(ctx, stage, dir, e.Observer.Doing); err != nil {
 		return fault.WithHint(err, fmt.Sprintf("the guests keep running; see fermata cluster console %s %s",
 			state.Cluster, stage.Guests[0]))
+	}
+	if state.Inputs.Mode == results.Explore {
+		if state.Signature, err = trial.Sign(ctx, stage, dir); err != nil {
+			return fmt.Errorf("find the state of %s: %w", state.Cluster, err)
+		}
 	}
 	_ = os.Remove(dir) // it stays if commands have left files there
 	e.Observer.Doing("taking the checkpoint")
@@ -225,7 +232,7 @@ func (e *Engine) work(ctx context.Context, s *schedule, planOf func(number int) 
 		lanes.Go(func() error {
 			l := e.lane()
 			for number := s.take(); number > 0; number = s.take() {
-				t, err := l.run(ctx, e.Results.State.Checkpoint, e.order(planOf(number)))
+				t, err := e.try(ctx, l, trial.Run, e.Results.State.Checkpoint, e.order(planOf(number)))
 				if err == nil {
 					err = e.store(t)
 				}

@@ -30,11 +30,9 @@ type explored struct {
 	tried map[string]int // by scenario.Shape
 }
 
-func (s *explored) signature() string {
-	if s.Step == nil {
-		return key(nil)
-	}
-	return key(s.Step.Signature)
+// changeTo returns the change from this state to a signature.
+func (s *explored) changeTo(signature outcome.Signature) search.Change {
+	return search.Change{From: key(s.Step.Signature), To: key(signature)}
 }
 
 func key(s outcome.Signature) string { return fmt.Sprintf("%q", map[string]string(s)) } // fmt sorts the keys
@@ -48,8 +46,10 @@ func (e *Engine) Explore(ctx context.Context) error {
 	if err := e.Prepare(ctx); err != nil {
 		return err
 	}
-	x := &exploration{Engine: e, states: map[int]*explored{0: {tried: map[string]int{}}}}
-	x.frontier.Add(0, key(nil), true)
+	first := &explored{tried: map[string]int{}}
+	first.Step = &outcome.Step{Checkpoint: e.Results.State.Checkpoint, Signature: e.Results.State.Signature}
+	x := &exploration{Engine: e, states: map[int]*explored{0: first}}
+	x.frontier.Reach(0, first.changeTo(first.Step.Signature), true)
 	if err := x.recall(ctx); err != nil {
 		return err
 	}
@@ -80,11 +80,16 @@ func (x *exploration) recall(ctx context.Context) error {
 			return err
 		}
 		if t.Step != nil {
-			x.learn(t, intact[t.Step.Checkpoint])
-			delete(intact, t.Step.Checkpoint)
+			x.learn(t)
 		} else if x.failed != nil && t.Plan == x.failed.Plan {
 			x.repeats++
 		}
+	}
+	for number, s := range x.states {
+		if number > 0 && !intact[s.Step.Checkpoint] {
+			x.frontier.Close(number)
+		}
+		delete(intact, s.Step.Checkpoint)
 	}
 	for id := range intact {
 		err = errors.Join(err, deleteCheckpoint(ctx, x.Operator, id))
@@ -92,24 +97,27 @@ func (x *exploration) recall(ctx context.Context) error {
 	return err
 }
 
-// learn takes in a trial of the search. exists says whether the checkpoint that it has kept still does.
-func (x *exploration) learn(t outcome.Trial, exists bool) {
+// learn takes in a trial of the search.
+func (x *exploration) learn(t outcome.Trial) {
+	from := x.states[t.Step.From]
+	if t.Verdict == outcome.Fail && x.failed == nil {
+		x.failed = &t
+	}
 	if t.Plan == x.File.ControlPlan() {
 		x.control.Count(t.Verdict)
-	} else if from := x.states[t.Step.From]; from != nil {
-		x.steps++
-		from.tried[scenario.Shape(PlanOf(t).Faults[len(from.Faults):])]++
-		x.frontier.Use(from.signature())
+		return
 	}
-	s := &explored{Trial: t, tried: map[string]int{}}
-	switch {
-	case t.Verdict == outcome.Fail && x.failed == nil:
-		x.failed = &t
-	case t.Step.Checkpoint != "":
-		s.Timeline, x.states[t.Number] = nil, s
-		x.frontier.Add(t.Number, s.signature(), exists)
-	case x.states[t.Step.From] != nil && s.signature() != x.states[t.Step.From].signature():
-		x.frontier.Use(s.signature())
+	if x.steps++; from == nil { // the file of trials was edited
+		return
+	}
+	from.tried[scenario.Shape(PlanOf(t).Faults[len(from.Faults):])]++
+	if x.frontier.Use(t.Step.From); t.Verdict != outcome.Pass {
+		return
+	}
+	kept := t.Step.Checkpoint != ""
+	if x.frontier.Reach(t.Number, from.changeTo(t.Step.Signature), kept); kept {
+		t.Timeline = nil
+		x.states[t.Number] = &explored{Trial: t, tried: map[string]int{}}
 	}
 }
 
@@ -124,12 +132,8 @@ func (x *exploration) step(ctx context.Context, l *lane) error {
 		from, canGrow = x.states[0], false
 		plan = scenario.Plan{Number: f.ControlPlan(), Name: "control", Seed: plan.Seed, Phased: true}
 	}
-	checkpoint := state.Checkpoint
-	if from.Step != nil {
-		checkpoint = from.Step.Checkpoint
-	}
-	isNew := func(s outcome.Signature) bool { return canGrow && !x.frontier.Knows(key(s)) }
-	t, err := l.runAs(ctx, trial.Onward(from.Trial, isNew), checkpoint, x.order(plan))
+	isNew := func(s outcome.Signature) bool { return canGrow && x.frontier.IsNew(from.changeTo(s)) }
+	t, err := x.try(ctx, l, trial.Onward(from.Trial, isNew), from.Step.Checkpoint, x.order(plan))
 	if err != nil {
 		return err
 	}
@@ -140,7 +144,7 @@ func (x *exploration) step(ctx context.Context, l *lane) error {
 	if err := x.store(t); err != nil {
 		return err
 	}
-	x.learn(t, true)
+	x.learn(t)
 	x.Observer.Ended(t, x.steps, f.Draw.Plans)
 	for _, worn := range x.frontier.Trim(f.Explore.Checkpoints) {
 		unused = append(unused, x.states[worn].Step.Checkpoint)

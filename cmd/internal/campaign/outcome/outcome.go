@@ -132,6 +132,9 @@ type Trial struct {
 	Shown []string    `json:"shown,omitempty"` // the patterns of "sometimes" that a console has shown
 	Step  *Step       `json:"step,omitempty"`  // it belongs to an exploration
 	Crash *CrashState `json:"crash,omitempty"` // it has checked this state
+
+	// Unproven names the loads that must run without faults before it can pass.
+	Unproven []string `json:"-"`
 }
 
 // Load is what became of a step of the load, in all its guests.

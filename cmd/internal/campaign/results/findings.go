@@ -29,10 +29,10 @@ type state struct {
 	faults    int
 }
 
-func newFindings(f *scenario.File, instants []outcome.Instant) *findings {
+func newFindings(f *scenario.File, s State) *findings {
 	found := &findings{
-		control: f.ControlPlan(), instants: slices.Clone(instants),
-		twigs: map[int][]outcome.Twig{}, states: map[int]state{}, tried: map[int]int{},
+		control: f.ControlPlan(), instants: slices.Clone(s.Instants),
+		twigs: map[int][]outcome.Twig{}, states: map[int]state{0: {signature: s.Signature}}, tried: map[int]int{},
 	}
 	for _, pattern := range f.Sometimes {
 		found.sometimes = append(found.sometimes, outcome.Sighting{Pattern: pattern.String()})

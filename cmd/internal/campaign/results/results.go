@@ -112,6 +112,8 @@ type State struct {
 	Origin origin.Marks `json:"origin,omitzero"`
 	// Instants are those whose crash states have been checked, in part or wholly. Their tallies are empty.
 	Instants []outcome.Instant `json:"instants,omitempty"`
+	// Signature is that of Checkpoint, if an exploration has taken it.
+	Signature outcome.Signature `json:"signature,omitempty"`
 	// Finished says that a search, in a mode other than Planned, has come to its end.
 	Finished bool `json:"finished,omitempty"`
 }

@@ -28,7 +28,7 @@ func (d *Dir) Summary(f *scenario.File, after int) (outcome.Campaign, error) {
 	}
 	plans := map[int]*outcome.Plan{}
 	var rewinds []uint64
-	found := newFindings(f, d.State.Instants)
+	found := newFindings(f, d.State)
 	for t, err := range d.Trials() {
 		if err != nil {
 			return c, err

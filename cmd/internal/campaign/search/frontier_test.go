@@ -12,9 +12,9 @@ import (
 func TestFrontier_PrefersRareStatesAndGivesUpWornOnes(t *testing.T) {
 	var f search.Frontier
 	for id, uses := range []int{9, 3, 0, 1} {
-		f.Add(id, fmt.Sprint(id), true)
+		f.Reach(id, search.Change{From: "0", To: fmt.Sprint(id)}, true)
 		for range uses {
-			f.Use(fmt.Sprint(id))
+			f.Use(id)
 		}
 	}
 	drawn, random := make([]int, 4), rand.New(rand.NewPCG(1, 1))
@@ -24,8 +24,23 @@ func TestFrontier_PrefersRareStatesAndGivesUpWornOnes(t *testing.T) {
 	if !slices.IsSorted([]int{1, drawn[0], drawn[1], drawn[3], drawn[2]}) || drawn[2] < 7000 {
 		t.Errorf("the states were drawn %v times", drawn)
 	}
-	if closed := f.Trim(1); !slices.Equal(closed, []int{1, 3}) || !f.Knows("1") {
+	if closed := f.Trim(1); !slices.Equal(closed, []int{1, 3}) || f.IsNew(search.Change{From: "0", To: "1"}) {
 		t.Errorf("closed %v, want the most used ones but the first", closed)
+	}
+}
+
+func TestFrontier_TellsOrdersApartButPrefersNewSignatures(t *testing.T) {
+	var f search.Frontier
+	for id, ends := range [][2]string{{"", ""}, {"", "a"}, {"", "b"}, {"a", "ab"}, {"b", "ab"}, {"a", ""}} {
+		c := search.Change{From: ends[0], To: ends[1]}
+		if f.IsNew(c) != (id > 0) {
+			t.Errorf("IsNew(%q) = %t", c, id == 0)
+		}
+		f.Reach(id, c, true)
+	}
+	f.Reach(6, search.Change{From: "a", To: ""}, false)
+	if closed := f.Trim(4); !slices.Equal(closed, []int{5}) {
+		t.Errorf("closed %v, want the state with the most common signature", closed)
 	}
 }
 

@@ -12,16 +12,13 @@ import (
 )
 
 // Onward returns the way to run a trial of an exploration. The cluster is in the state that the trial from has kept,
-// or in the campaign's own if that is the zero Trial. Only the last phase of the plan is left to do.
+// or in the campaign's own if that has the number 0. Only the last phase of the plan is left to do.
 //
 // If the cluster heals and isNew wants its state, the trial takes a checkpoint, before the checks can change anything.
 // The caller must delete that if it has no use for it.
 func Onward(from outcome.Trial, isNew func(outcome.Signature) bool) Way {
 	return func(ctx context.Context, s Stage, o Order) (outcome.Trial, error) {
-		step, start := &outcome.Step{From: from.Number, Signature: outcome.Signature{}}, outcome.Step{}
-		if from.Step != nil {
-			start = *from.Step
-		}
+		step, start := &outcome.Step{From: from.Number, Signature: outcome.Signature{}}, from.Step
 		t, err := conduct(ctx, s, o, func(c *course) (err error) {
 			c.past = from.Faults
 			c.inherit(start.Typed)
@@ -54,6 +51,13 @@ func (c *course) keepState(ctx context.Context, step *outcome.Step) {
 		c.doubt(oneLine("its new state could not be kept: " + err.Error())) // a guest may have crashed
 	}
 	step.Typed = c.typedLoads(ctx)
+}
+
+// Sign returns the signature of guests that have just been prepared. Probes on the host get dir for their files.
+func Sign(ctx context.Context, s Stage, dir string) (outcome.Signature, error) {
+	v, signature := newVisit(ctx, s, 0, s.File.Seed, dir), outcome.Signature{}
+	defer v.close()
+	return signature, errors.Join(v.sign(ctx, signature), ctx.Err())
 }
 
 // sign enters what the consoles have shown since the rewind, and what the probes say now.

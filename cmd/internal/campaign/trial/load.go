@@ -35,6 +35,24 @@ func (v *visit) load(ctx context.Context, begun time.Time, background *carried, 
 	})
 }
 
+// LoadAlone returns the way to run only the load, until it ends or longest is over. Of its trials, only Loads count.
+func LoadAlone(longest time.Duration) Way {
+	return func(ctx context.Context, s Stage, o Order) (outcome.Trial, error) {
+		return conduct(ctx, s, o, func(c *course) error {
+			_, begun := c.open(ctx, nil)
+			working, halt := context.WithCancel(ctx) // at a deadline, steps would be overdue
+			defer halt()
+			defer time.AfterFunc(longest, halt).Stop()
+			background := c.newCarried(working)
+			if c.load(working, begun, background, o.Plan.Phased); o.Plan.Phased {
+				<-working.Done()
+			}
+			background.end()
+			return nil
+		})
+	}
+}
+
 // recordLoad is record for a load. Faults may well make it fail, but it must have been at work.
 func (v *visit) recordLoad(s scenario.Step, r result) {
 	v.record(outcome.LoadEvent, s, r)

@@ -25,6 +25,8 @@ type Order struct {
 	Plan   scenario.Plan
 	Root   string // absolute; the trial's files are in a directory below it
 	Keep   bool   // keep evidence unless the trial passes
+
+	Faultless map[string]string // see verdict.Facts
 }
 
 // Way is a way to run a trial, such as Run.
@@ -180,6 +182,8 @@ func (c *course) judge(ctx context.Context) outcome.Trial {
 	}
 	works := func(s scenario.Step) bool { return !s.OnlyForbids() }
 	facts.Disturbed, facts.HasLoad = len(c.past) > 0, slices.ContainsFunc(c.File.Load, works)
+	facts.Faultless = o.Faultless
 	t.Verdict, t.Reason = verdict.Of(facts)
+	t.Unproven = verdict.Unproven(facts)
 	return t
 }

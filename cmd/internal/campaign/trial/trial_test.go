@@ -51,7 +51,7 @@ func TestVerdicts(t *testing.T) {
 		{open, "has not ended within 20ms", "checks: [{host: sleep 600, timeout: 20ms}]", nil},
 		{fail, "has not ended within 20ms", "checks: [{host: sleep 600, timeout: 20ms, overdue: fail}]", nil},
 		{open, "before any fault: exit status 1", passes + "load: [{host: 'false'}]", nil},
-		{pass, "", passes + "load: [{host: 'false'}]", []string{reset}},
+		{open, "never seen at work", passes + "load: [{host: 'false'}]", []string{reset}},
 		{open, "no load was at work", passes + "load: [{wait: 1ns}]", []string{"{kind: reset, guests: busy, at: 1ns}"}},
 		{fail, "it has not ended", passes + "heal: [{host: sleep 600, timeout: 20ms, overdue: fail}]", nil},
 		{pass, "", "checks: [{host: 'false; true'}]", nil},

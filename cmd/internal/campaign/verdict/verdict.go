@@ -24,6 +24,9 @@ type Facts struct {
 	// Doubts are further reasons why a pass would prove nothing, such as a cluster that has not healed.
 	Doubts []string
 
+	// Faultless has the loads that have also run without any fault, by name: their failure there, or "".
+	Faultless map[string]string
+
 	HasLoad      bool // the file has one, although it may not have begun
 	Disturbed    bool // faults have preceded the trial
 	ChecksFollow bool // in other trials
@@ -53,8 +56,52 @@ type Fault struct {
 	Failures  []string          // it has stopped half way
 }
 
+// startup is how long a load must have run before a fault, so that this shows it to be at work.
+const startup = time.Second
+
 // Of returns the verdict of a trial, and the reason unless it is a pass.
 func Of(f Facts) (outcome.Verdict, string) {
+	if v, reason := f.apartFromDoubtedLoads(); v != outcome.Pass {
+		return v, reason
+	}
+	for _, l := range f.doubtedLoads() {
+		switch failure, tried := f.Faultless[l.Name]; {
+		case !tried:
+			return outcome.Inconclusive, Describe("load", l.Name, l.Guest, "it was never seen at work: "+l.Failure)
+		case failure != "":
+			return outcome.Inconclusive, Describe("load", l.Name, l.Guest, "it fails without faults, too: "+failure)
+		}
+	}
+	return outcome.Pass, ""
+}
+
+// Unproven returns the loads that have not run without faults yet, if the verdict depends on that.
+func Unproven(f Facts) (names []string) {
+	if v, _ := f.apartFromDoubtedLoads(); v != outcome.Pass {
+		return nil
+	}
+	for _, l := range f.doubtedLoads() {
+		if _, tried := f.Faultless[l.Name]; !tried {
+			names = append(names, l.Name)
+		}
+	}
+	return names
+}
+
+// doubtedLoads returns those that have failed, and were not seen at work before the first fault. That fault may be the
+// cause, or they may be broken.
+func (f Facts) doubtedLoads() []Load {
+	return slices.DeleteFunc(slices.Clone(f.Loads), func(l Load) bool {
+		if l.Failure == "" || len(f.Faults) == 0 {
+			return l.Failure == ""
+		}
+		first := slices.MinFunc(f.Faults, func(a, b Fault) int { return cmp.Compare(a.From, b.From) })
+		begun := first.From >= l.From+startup || first.Triggered && first.From >= l.From
+		return begun && first.From <= l.To
+	})
+}
+
+func (f Facts) apartFromDoubtedLoads() (outcome.Verdict, string) {
 	lost := slices.Clone(f.Lost)
 	for _, fault := range f.Faults {
 		if len(fault.Failures) > 0 {

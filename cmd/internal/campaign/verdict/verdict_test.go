@@ -3,6 +3,7 @@ package verdict_test
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/verdict"
@@ -34,6 +35,15 @@ func TestOf(t *testing.T) {
 	unhealed := func(f facts) { f.Doubts = []string{"no healing"} }
 	noFaults := func(f facts) { f.Faults = nil }
 	noChecks := func(f facts) { f.Checks = nil }
+	struck := func(f facts) { f.Loads[0].Failure = "timeout" }
+	seconds := func(f facts) {
+		f.Loads[0].To, f.Faults[0].From, f.Faults[0].To = 5*time.Second, 2*time.Second, 3*time.Second
+	}
+	triggered := func(f facts) { f.Faults[0].Triggered = true }
+	disturbed := func(f facts) { f.Disturbed = true }
+	alone := func(failure string) func(facts) {
+		return func(f facts) { f.Faultless = map[string]string{"write": failure} }
+	}
 	type change = func(facts)
 	for name, tc := range map[string]struct {
 		changes []change
@@ -52,13 +62,18 @@ func TestOf(t *testing.T) {
 		"a load that has not run":       {[]change{func(f facts) { f.Loads[0].Ran = false }}, open, `load "write"`},
 		"a load that fails too early":   {[]change{breaks}, open, "before any fault: exit status 1"},
 		"a load that fails in control":  {[]change{breaks, noFaults}, open, "before any fault"},
-		"a load that a fault breaks":    {[]change{func(f facts) { f.Loads[0].Failure = "timeout" }}, pass, ""},
-		"a load after earlier faults":   {[]change{breaks, noFaults, func(f facts) { f.Disturbed = true }}, pass, ""},
+		"a load that a fault breaks":    {[]change{struck, seconds}, pass, ""},
+		"or the fault that it triggers": {[]change{struck, triggered}, pass, ""},
+		"a load that is struck at once": {[]change{struck}, open, "never seen at work: timeout"},
+		"but works alone":               {[]change{struck, alone("")}, pass, ""},
+		"and fails alone":               {[]change{struck, alone("no flag")}, open, "without faults, too: no flag"},
+		"a load after earlier faults":   {[]change{breaks, noFaults, disturbed, alone("")}, pass, ""},
+		"which may be broken":           {[]change{breaks, seconds, breaks, disturbed, triggered}, open, "never seen"},
 		"a broken load, a failed check": {[]change{breaks, fails}, fail, "audit"},
 
 		"a fault after the load":       {[]change{late}, open, "no load was at work"},
 		"a reset after the load":       {[]change{late, lingers}, open, "no load was at work"},
-		"a fault at the load's last":   {[]change{late, func(f facts) { f.Faults[0].Triggered = true }}, pass, ""},
+		"a fault at the load's last":   {[]change{late, triggered}, pass, ""},
 		"a fault that is over earlier": {[]change{early}, open, "no load was at work"},
 		"a reset before the load":      {[]change{early, lingers}, pass, ""},
 
@@ -81,6 +96,9 @@ func TestOf(t *testing.T) {
 		}
 		if got, why := verdict.Of(f); got != tc.want || !strings.Contains(why, tc.says) || (why == "") != (got == pass) {
 			t.Errorf("%s: %s, %q; want %s, %q", name, got, why, tc.want, tc.says)
+		}
+		if names := verdict.Unproven(f); (len(names) > 0) != strings.Contains(tc.says, "never seen") {
+			t.Errorf("%s: the verdict depends on a run of %q without faults", name, names)
 		}
 	}
 }
