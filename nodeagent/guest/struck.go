@@ -42,7 +42,6 @@ type struck struct {
 
 	mu    sync.Mutex
 	marks map[string]Mark // by the tag of the fault; guarded by mu
-	thaws int             // checkpoints that have let it run although it was frozen; guarded by mu
 }
 
 // TakeTurn waits until neither a cut nor an injected fault is changing the guest. Until EndTurn, only the caller stops
@@ -90,21 +89,3 @@ func (g *Guest) Marks() (sum Mark) {
 
 // Held reports whether an injected fault keeps the guest stopped. Nobody else may resume it then.
 func (g *Guest) Held() bool { return g.Marks().Holds }
-
-// NoteThaw says that a checkpoint lets the guest run even if it is frozen.
-func (g *Guest) NoteThaw() {
-	frozen := g.Marks().Frozen
-	g.struck.mu.Lock()
-	defer g.struck.mu.Unlock()
-	if frozen {
-		g.struck.thaws++
-	}
-}
-
-// TakeThaws returns how often that has concerned the guest since the last call.
-func (g *Guest) TakeThaws() (n int) {
-	g.struck.mu.Lock()
-	defer g.struck.mu.Unlock()
-	n, g.struck.thaws = g.struck.thaws, 0
-	return n
-}

@@ -246,6 +246,20 @@ func (h *Hooks) Thaw(ctx context.Context) error {
 	return h.cfg.Agent.Thaw(ctx)
 }
 
+// Quiesced reports whether the guest may be quiesced. Its agent may then be busy, or refuse requests.
+func (h *Hooks) Quiesced() bool {
+	s, _ := h.latest()
+	if s == nil {
+		return false
+	}
+	select {
+	case <-s.over:
+		return false
+	default:
+		return true
+	}
+}
+
 // Expired returns an error if the guest has waited so long for After that it is no longer quiesced.
 func (h *Hooks) Expired() error {
 	if _, s := h.latest(); s.state == expired {

@@ -85,7 +85,7 @@ func planClock(ctx context.Context, s *strike) error {
 func beginClock(ctx context.Context, s *strike) error {
 	step := time.Duration(s.Fault.GetStepMs()) * time.Millisecond
 	if err := guestagent.Agent(s.Guest.Machine.DialAgent).StepClock(ctx, step); err != nil {
-		if ctx.Err() != nil && !errors.Is(err, guestagent.ErrSilent) { // it may still do it, so nobody must ask again
+		if ctx.Err() != nil && !untouched(err) { // it may still do it, so nobody must ask again
 			s.Hits, s.Details = 1, []string{maybeStepped}
 		}
 		return agentFault(err)
@@ -94,10 +94,16 @@ func beginClock(ctx context.Context, s *strike) error {
 	return nil
 }
 
-// revertClock takes a step back. It tries only once, because a guest that has not answered may have done it.
+func untouched(err error) bool { return errors.As(err, new(guestagent.Untouched)) }
+
+// revertClock takes a step back. It asks for that only once, because a guest that has not answered may have done it.
+// If hooks keep it from asking, it returns an error, so that it is called again.
 func revertClock(ctx context.Context, s *strike) error {
 	if s.Fault.GetForMs() == 0 || s.Hits == 0 || s.Late {
 		return nil
+	}
+	if s.Guest.Hooks.Quiesced() {
+		return s.awaitHooks()
 	}
 	s.Late, s.Failure = true, "its clock may still be off"
 	if err := s.entry.storeStrike(s); err != nil || slices.Contains(s.Details, maybeStepped) {
@@ -106,12 +112,22 @@ func revertClock(ctx context.Context, s *strike) error {
 	ctx, cancel := context.WithTimeout(ctx, revertBudget)
 	defer cancel()
 	back := -time.Duration(s.Fault.GetStepMs()) * time.Millisecond
-	if err := guestagent.Agent(s.Guest.Machine.DialAgent).StepClock(ctx, back); err != nil {
-		s.Failure += ": " + agentFault(err).Error()
-	} else {
+	err := guestagent.Agent(s.Guest.Machine.DialAgent).StepClock(ctx, back)
+	switch {
+	case err == nil:
 		s.Failure = ""
+	case untouched(err) && s.Guest.Hooks.Quiesced():
+		return s.awaitHooks()
+	default:
+		s.Failure += ": " + agentFault(err).Error()
 	}
 	return nil
+}
+
+// awaitHooks puts revertClock off. It cannot wait, because the checkpoint that ends the hooks needs the guest's turn.
+func (s *strike) awaitHooks() error {
+	s.Late, s.Failure = false, "its clock is still off, because hooks have quiesced it"
+	return fault.WithHint(fault.New(fault.Busy, "%s", s.Failure), "try again after the checkpoint")
 }
 
 // agentFault makes the error of a guest agent safe to show.

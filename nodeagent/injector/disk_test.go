@@ -40,13 +40,7 @@ func (r *rig) awaitEnd(f *api.FaultState) {
 // TestDiskFaults_AcrossAgents lets the agent die during faults of a disk.
 func TestDiskFaults_AcrossAgents(t *testing.T) {
 	r := newRig(t)
-	image := filepath.Join(r.dir, "data.raw")
-	r.must(os.WriteFile(image, make([]byte, 1<<20), 0o644))
-	// The firmware would turn the write cache of a virtio-blk disk off.
-	data := &api.DiskSpec{Name: "data", Path: image, Format: "raw", Bus: "virtio-scsi"}
-	r.addGuest("busy", r.program()).Disks = []*api.DiskSpec{data}
-	r.create(&api.CreateGuestsRequest{})
-	r.counts()
+	r.bootWithDisk()
 
 	// The next agent cuts the power during a stall that the first has begun.
 	stall := r.inject("disk-stall guests=busy for=1h")
@@ -88,29 +82,15 @@ func TestDiskFaults_AcrossAgents(t *testing.T) {
 func TestPowerCut_LosesWhatAWatchHasSeen(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
-	image := filepath.Join(r.dir, "data.raw")
-	r.must(os.WriteFile(image, make([]byte, 1<<20), 0o644))
-	r.addGuest("busy", r.program()).Disks = []*api.DiskSpec{{Name: "data", Path: image, Format: "raw", Bus: "virtio-scsi"}}
-	r.create(&api.CreateGuestsRequest{})
-	r.counts()
-	cut := func(keys string) (state *api.FaultState) {
-		r.inject("power-cut guests=busy for=1h " + keys)
-		r.await("the power to fail", func() bool {
-			all := r.faults()
-			state = all[len(all)-1]
-			return state.GetGuestHits()["busy"] == 1 || len(state.GetFailures()) > 0
-		})
-		return state
-	}
-
+	r.bootWithDisk()
 	watch := r.inject("disk-watch guests=busy for=1h")
 	r.diskIO("write 0 4k")
-	first := cut("tear=prefix")
+	first := r.cut("tear=prefix")
 	r.faults(first)
 	r.awaitBoots(2)
 	r.diskIO("write 0 4k")
 	r.diskIO("write 64k 8k")
-	second := cut("keep-writes=true")
+	second := r.cut("keep-writes=true")
 	if kept := second.GetUnflushed(); first.GetLostWrites() != 1 || second.GetLostWrites() != 2 || len(kept) != 2 ||
 		kept[1].GetOffsetBytes() != 64<<10 {
 		t.Fatalf("the power cuts say %v and %v", first, second)
@@ -124,11 +104,32 @@ func TestPowerCut_LosesWhatAWatchHasSeen(t *testing.T) {
 	logs, err := filepath.Glob(filepath.Join(r.machine("busy").Config.Dir, "*-log"))
 	r.must(err)
 	r.must(os.WriteFile(logs[0], slices.Repeat([]byte("no log"), 200), 0o600))
-	failed := cut("")
+	failed := r.cut("")
 	if len(failed.GetFailures()) != 1 || !strings.Contains(failed.GetFailures()[0], "damaged") {
 		t.Errorf("%v, want a failure", failed)
 	}
 	r.faults(failed, watch)
 	r.noDiskTrace()
 	r.noTrace()
+}
+
+func TestDiskError_StrikesOnlyItsSample(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.bootWithDisk()
+	for keys, want := range map[string][]uint64{
+		"skip=1 count=2":            {0, 1, 2, 2},
+		"count=1 probability=0.005": {0, 0, 0, 0},
+	} {
+		f := r.inject("disk-error guests=busy for=1h io=write " + keys)
+		var hits []uint64
+		for range want {
+			r.diskIO("aio_write 0 4k")
+			r.diskIO("aio_flush")
+			hits = append(hits, r.now(f).GetGuestHits()["busy"])
+		}
+		if r.end(f); !slices.Equal(hits, want) {
+			t.Errorf("with %s, the hits after each write are %v, want %v", keys, hits, want)
+		}
+	}
 }

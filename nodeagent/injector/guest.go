@@ -20,7 +20,7 @@ import (
 var guestKinds = map[string]guestKind{
 	injection.Kill:   {plan: planKill, begin: beginKill},
 	injection.Pause:  {plan: planPause, begin: cushioned(beginPause), end: endCushion},
-	injection.Freeze: {plan: planFreeze, begin: cushioned(beginSlow), end: endFreeze},
+	injection.Freeze: {plan: planFreeze, begin: cushioned(beginFreeze), count: countFreeze, end: endFreeze},
 	injection.Slow:   {plan: planSlow, begin: cushioned(beginSlow), end: endCushion},
 	injection.Reset:  {plan: planReset, begin: beginReset},
 	injection.Flip:   {plan: planFlip, begin: beginFlip},
@@ -189,21 +189,6 @@ func beginPause(ctx context.Context, s *strike) error { return s.hit(s.standStil
 func planSlow(_ context.Context, s *strike) error {
 	s.Claims, s.Speed = []string{"speed"}, s.Fault.GetSpeed()
 	return nil
-}
-
-func planFreeze(ctx context.Context, s *strike) error {
-	if sentry.Thawed(s.Guest.Dir) {
-		return fault.New(fault.Busy, "a checkpoint of it is being taken")
-	}
-	s.Claims, s.Speed = []string{"speed"}, sentry.Standstill
-	return s.claimRunState(ctx)
-}
-
-func endFreeze(ctx context.Context, s *strike) error {
-	if s.Guest.TakeThaws() > 0 {
-		s.Failure = "a checkpoint has let it run meanwhile"
-	}
-	return endCushion(ctx, s)
 }
 
 // beginSlow only waits, because the sentry does the work.

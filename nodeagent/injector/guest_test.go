@@ -79,10 +79,11 @@ func TestGuestFaults(t *testing.T) {
 		r.isSlow()
 		r.faults(slow)
 	})
-	r.step("freeze", func(r *rig) { testFreeze(r, start) })
 	r.step("battery", testBattery)
 	r.step("deadline", func(r *rig) {
-		r.inject("pause guests=busy,idle for=100ms")
+		if hits := r.inject("pause guests=busy,idle for=100ms").GetGuestHits(); hits["busy"] != 1 || hits["idle"] != 1 {
+			r.t.Errorf("hits %v, want one for each guest", hits)
+		}
 		r.inject("slow guests=busy for=100ms speed=50%")
 		r.await("the end of the sentries", func() bool { return len(r.sentries()) == 0 })
 		r.await("the end of the faults", func() bool { return !slices.ContainsFunc(r.faults(), (*api.FaultState).GetActive) })
@@ -136,27 +137,6 @@ func testKill(r *rig) {
 	r.echoes(1)
 }
 
-// A frozen guest is no failure, and neither a checkpoint nor a rollback waits for it.
-func testFreeze(r *rig, start *api.NodeImage) {
-	isFrozen := func() {
-		r.await("the guest to freeze", func() bool { return r.frozen("busy") })
-		if s := r.status("busy"); s.GetState() != api.GuestState_GUEST_STATE_PAUSED || !s.GetHeld() {
-			r.t.Errorf("the agent says %v", s)
-		}
-	}
-	freeze := r.inject("freeze guests=busy for=1h")
-	isFrozen()
-	r.checkpoint()
-	isFrozen()
-	if all := r.faults(freeze); len(all[len(all)-1].GetFailures()) != 1 {
-		r.t.Errorf("%v, want that the checkpoint has spoilt the freeze", all[len(all)-1])
-	}
-	r.counts()
-	r.inject("freeze guests=busy for=1h")
-	isFrozen()
-	r.restore(start, api.WayInPlace)
-}
-
 // realTime reads the real-time clock of a guest.
 func (r *rig) realTime(guest string) time.Time {
 	var tm map[string]int
@@ -193,8 +173,10 @@ func (r *rig) lead() (lead time.Duration) {
 func testBattery(r *rig) {
 	lead := r.lead()
 	kill := r.inject("kill guests=busy for=1h")
-	r.await("the clock to fall behind", func() bool { return r.lead() < lead-clockSlack-time.Second })
+	behind := func() bool { return r.lead() < lead-clockSlack-time.Second }
+	r.await("the clock to fall behind", behind)
 	image := r.checkpoint()
+	r.await("the clock to fall behind again", behind)
 	r.faults(kill)
 	r.isOnTime(lead)
 	r.restore(image, api.WayInPlace)

@@ -64,11 +64,14 @@ func cutPower(ctx context.Context, s *strike) error {
 	return s.down(ctx, func(ctx context.Context) error {
 		s.Hits = 1
 		for i, f := range faults {
-			loss, err := disks.Cut(ctx, marks[i], tear)
+			damage, err := disks.Cut(ctx, marks[i], tear)
 			if err != nil {
 				return err
 			}
-			s.noteLoss(f.Disk, loss)
+			if s.noteLoss(f.Disk, damage.Loss); damage.Incomplete {
+				s.Failure = "unflushed writes to disk " + f.Disk + " may have survived, because the end of another fault " +
+					"has flushed them or dropped their log"
+			}
 		}
 		if !tear.Keep {
 			return nil

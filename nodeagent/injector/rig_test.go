@@ -258,15 +258,27 @@ func (r *rig) checkpoint() *api.NodeImage {
 }
 
 // round takes a checkpoint of the kind that req describes.
-func (r *rig) round(req *api.PrepareRoundRequest) (image *api.NodeImage) {
+func (r *rig) round(req *api.PrepareRoundRequest) *api.NodeImage {
 	r.t.Helper()
-	ctx := r.t.Context()
+	return r.complete(r.prepare(req))
+}
+
+// prepare begins a round.
+func (r *rig) prepare(req *api.PrepareRoundRequest) *api.Round {
+	r.t.Helper()
 	r.epoch++
 	round := &api.Round{Fence: r.fence, Cluster: r.cluster, Epoch: r.epoch}
 	req.Round, req.Nodes, req.PauseBudgetMs = round, []string{"n1"}, 30_000
-	_, err := r.node.PrepareRound(ctx, req)
+	_, err := r.node.PrepareRound(r.t.Context(), req)
 	r.must(err)
-	_, err = r.node.CutRound(ctx, &api.CutRoundRequest{Round: round})
+	return round
+}
+
+// complete takes a prepared round to its end.
+func (r *rig) complete(round *api.Round) (image *api.NodeImage) {
+	r.t.Helper()
+	ctx := r.t.Context()
+	_, err := r.node.CutRound(ctx, &api.CutRoundRequest{Round: round})
 	r.must(err)
 	stream, err := r.node.PersistRound(ctx, &api.PersistRoundRequest{Round: round})
 	for err == nil {

@@ -17,8 +17,8 @@ import (
 	"fermata/vmm/process"
 )
 
-// guestKind is a kind of fault that strikes guests one by one. Only plan and begin are required. All functions but plan
-// are called with the guest's turn.
+// guestKind is a kind of fault that strikes guests one by one. Only plan and begin are required. All functions but plan,
+// and the count of a freeze, are called with the guest's turn.
 type guestKind struct {
 	// plan refuses the strike, or fills in its Undo, Claims and State. It changes nothing else.
 	plan func(context.Context, *strike) error
@@ -68,6 +68,7 @@ type strike struct {
 	Unflushed  []write `json:"unflushed,omitempty"`
 
 	Speed    float64      `json:"speed,omitempty"` // see sentry.Order
+	Seal     string       `json:"seal,omitempty"`  // likewise; empty until the file exists, and after the freeze
 	QEMU     process.ID   `json:"qemu"`
 	Sentries []process.ID `json:"sentries,omitempty"` // all that may be running
 	Late     bool         `json:"late,omitempty"`     // the kind's later has been called
@@ -146,15 +147,19 @@ func (s *strike) later(ctx context.Context) error {
 
 func (s *strike) count(ctx context.Context) error {
 	count := s.kind().count
-	if count == nil || s.Guest.Marks().Frozen { // it would have to run for that
-		return nil
-	}
-	return s.inTurn(ctx, func(ctx context.Context) error {
+	step := func(ctx context.Context) error {
 		if err := count(ctx, s); err != nil {
 			return err
 		}
 		return s.entry.storeStrike(s)
-	})
+	}
+	switch {
+	case s.Seal != "": // it needs no QEMU, and must not wait for the checkpoint that it reports
+		return step(ctx)
+	case count == nil || s.Guest.Marks().Frozen: // it would have to run for that
+		return nil
+	}
+	return s.inTurn(ctx, step)
 }
 
 // save makes Undo safe: from its return on, the strike is undone even if the agent dies. It also marks the guest.
@@ -171,7 +176,7 @@ func (s *strike) save() error {
 	}
 	order := sentry.Order{
 		QEMU: s.QEMU, Socket: s.Guest.Machine.State().WatchdogPath, Deadline: s.entry.deadline(), Undo: s.Undo,
-		Speed: s.Speed, Dir: s.Guest.Dir,
+		Speed: s.Speed, Dir: s.Guest.Dir, Seal: s.sealPath(),
 	}
 	if s.sentry != nil {
 		if err := s.entry.storeStrike(s); err != nil || s.sentry.Tell(order) == nil {

@@ -56,7 +56,6 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	w.session = s
 	s.haste, s.thaw = sentry.Hurry(r.cluster.Dirs()...), sentry.Thaw(r.cluster.Dirs()...)
 	for _, g := range r.cluster.Guests() {
-		g.NoteThaw()
 		if err := r.node.Host.RefuseStopped(ctx, r.cluster, g); err != nil {
 			return next, err
 		}

@@ -41,6 +41,7 @@ type Order struct {
 	// Only the first Order can slow the guest down:
 	Speed float64 // share of the time in which QEMU runs, or Standstill; 0: all
 	Dir   string  // of the guest; see Hurry
+	Seal  string  // of Standstill: a file that is removed whenever the guest runs before the deadline
 }
 
 // Undo says how to end a fault. It must be harmless if it is repeated, or if the fault was only partly begun.

@@ -29,7 +29,7 @@ func slow(ctx context.Context, qemu *process.Process, o Order) {
 	ctx, cancel := context.WithTimeout(ctx, o.Deadline-fencer.Now())
 	defer cancel()
 	if o.Speed == Standstill {
-		freeze(ctx, qemu, o.Dir)
+		freeze(ctx, qemu, o)
 		return
 	}
 	run := max(time.Duration(float64(period)*o.Speed), shortestRun)
@@ -52,9 +52,10 @@ func slow(ctx context.Context, qemu *process.Process, o Order) {
 }
 
 // freeze keeps QEMU stopped until ctx ends, except during Hurry and Thaw.
-func freeze(ctx context.Context, qemu *process.Process, dir string) {
+func freeze(ctx context.Context, qemu *process.Process, o Order) {
 	_ = wait.Until(ctx, period, func() (bool, error) { // it ends only with ctx; signals fail as in slow
-		if hurried(dir) || Thawed(dir) {
+		if hurried(o.Dir) || Thawed(o.Dir) {
+			_ = os.Remove(o.Seal) // it may be gone already
 			_ = qemu.Signal(unix.SIGCONT)
 		} else {
 			_ = qemu.Signal(unix.SIGSTOP)

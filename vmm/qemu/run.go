@@ -44,14 +44,19 @@ func (m *Machine) closeSaver(ctx context.Context) {
 // stopped, because the command also drains block I/O.
 func (m *Machine) Stop(ctx context.Context) error {
 	return m.inTurn(ctx, "stop guest", func() error {
-		pause, err := m.monitor.StopOnCue(ctx)
-		if pause == nil && err == nil {
-			pause, err = m.stopAndAsk(ctx)
-		}
+		err := m.disks.AroundStop(ctx, func() error {
+			pause, err := m.monitor.StopOnCue(ctx)
+			if pause == nil && err == nil {
+				pause, err = m.stopAndAsk(ctx)
+			}
+			if err == nil {
+				m.pause.Store(pause)
+			}
+			return err
+		})
 		if err != nil {
 			return err
 		}
-		m.pause.Store(pause)
 		return m.disks.Confirm(ctx)
 	})
 }

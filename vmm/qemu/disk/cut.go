@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strconv"
 
 	"fermata/imageio/extent"
@@ -14,74 +13,27 @@ import (
 	"fermata/vmm/qmp"
 )
 
-// Mark is the state of a watched disk shortly before its power fails. When QEMU stops the guest, it flushes the disk.
-// The log does not say who has sent a flush, but QEMU counts those of the guest.
-type Mark struct {
-	disk     string
-	logged   uint64 // entries of the log, up to its newest flush
-	flushes  uint64 // completed requests of the guest that may have flushed; counted before logged
-	failing  bool   // to switch top flushes, too
-	client   *qmp.Client
-	resumes  uint64
-	uncached bool // the guest has turned the write cache off, so QEMU flushes after each write
+// Mark names a watched disk whose power is about to fail.
+type Mark struct{ disk string }
+
+// MarkPower prepares CutPower. Stop the guest afterwards, within AroundStop.
+func (d *Disks) MarkPower(ctx context.Context, disk string) (Mark, error) {
+	return Mark{disk}, d.withRack(ctx, disk, func(r *rack) error { return r.markCut(ctx) })
 }
 
-// MarkPower prepares CutPower. Stop the guest as soon as possible afterwards.
-func (d *Disks) MarkPower(ctx context.Context, disk string) (m Mark, err error) {
-	err = d.withRack(ctx, disk, func(r *rack) (err error) {
-		m, err = r.mark(ctx)
-		return err
-	})
-	return m, err
+func (r *rack) markCut(ctx context.Context) error {
+	if !r.watched() {
+		return errors.New("its writes are not watched")
+	}
+	return r.mark(ctx, unprompted)
 }
 
-func (r *rack) mark(ctx context.Context) (m Mark, err error) {
-	if r.graph.file(r.id+middle) != r.id+watch {
-		return m, errors.New("its writes are not watched")
-	}
-	m = Mark{disk: r.disk.Name, failing: r.failing(), uncached: !r.block.Inserted.Cache.Writeback}
-	if m.client, err = r.disks.Monitor.Client(ctx); err != nil {
-		return m, err
-	}
-	m.resumes = m.client.Resumes()
-	var forcesWrites bool // a SCSI disk may offer writes that flush themselves
-	if err := property(ctx, r, "dpofua", &forcesWrites); err != nil {
-		return m, err
-	}
-	s, err := r.statistics(ctx)
-	if err != nil {
-		return m, err
-	}
-	if m.flushes = s.Flushes; forcesWrites {
-		m.flushes += s.Writes
-	}
-	log, err := os.Open(r.path(logFile))
-	if err != nil {
-		return m, err
-	}
-	m.logged, err = writelog.Counted(log)
-	return m, errors.Join(err, log.Close())
-}
-
-// flushed returns the number of entries before the guest's last flush. flushes are all those in the log, m is from
-// before the guest was stopped, and stopped from afterwards. In doubt it errs towards a later flush: a disk may store
-// what nobody has flushed.
-func (m Mark) flushed(stopped Mark, flushes []uint64) uint64 {
-	known, _ := slices.BinarySearch(flushes, m.logged)
-	own, all := stopped.flushes-m.flushes, uint64(len(flushes)-known) // since m
-	// Unless the guest has run after another flush of QEMU's, that of the stop is the last.
-	undisturbed := m.client == stopped.client && m.resumes == stopped.resumes && m.failing == stopped.failing
-	switch {
-	case m.uncached || stopped.uncached:
-	case own == 0:
-		flushes = flushes[:known]
-	case own < all && undisturbed:
-		flushes = flushes[:len(flushes)-1]
-	}
-	if len(flushes) == 0 {
-		return 0
-	}
-	return flushes[len(flushes)-1]
+// Damage is what Cut has done.
+type Damage struct {
+	writelog.Loss
+	// Incomplete says that older writes may have survived although the guest has not flushed them. QEMU has flushed
+	// them unnoticed, or their log was dropped.
+	Incomplete bool
 }
 
 // Tear says what survives of the unflushed writes. The zero Tear loses them all.
@@ -93,7 +45,8 @@ type Tear struct {
 
 // CutPower is Cut with a function that decides about each sector, or nil.
 func (d *Disks) CutPower(ctx context.Context, m Mark, survives func() bool) (writelog.Loss, error) {
-	return d.Cut(ctx, m, Tear{Survives: survives})
+	damage, err := d.Cut(ctx, m, Tear{Survives: survives})
+	return damage.Loss, err
 }
 
 // Cut takes back the writes that the guest has not flushed, as far as they were watched, and ends the watch. Snapshots
@@ -101,14 +54,18 @@ func (d *Disks) CutPower(ctx context.Context, m Mark, survives func() bool) (wri
 //
 // Preconditions: the guest was stopped after MarkPower, and stays so.
 // On error: the disk has lost some of those sectors, or none. The guest must not run before EndFault or the Undo.
-func (d *Disks) Cut(ctx context.Context, m Mark, t Tear) (loss writelog.Loss, err error) {
+func (d *Disks) Cut(ctx context.Context, m Mark, t Tear) (damage Damage, err error) {
 	err = d.withRack(ctx, m.disk, func(r *rack) error {
-		stopped, err := r.mark(ctx)
+		if err := r.markCut(ctx); err != nil {
+			return err
+		}
+		marks, err := r.marks()
 		if err != nil {
 			return err
 		}
 		return r.withLog("", func(log *writelog.Log, before *os.File) (err error) {
-			cut := writelog.Cut{Flushed: m.flushed(stopped, log.Flushes()), Survives: t.Survives, Before: before}
+			flushed, sure := lastFlush(marks, log.Flushes())
+			cut := writelog.Cut{Flushed: flushed, Survives: t.Survives, Before: before}
 			var whole []bool
 			if t.Whole != nil {
 				whole = t.Whole(len(log.Unflushed(cut.Flushed)))
@@ -118,11 +75,12 @@ func (d *Disks) Cut(ctx context.Context, m Mark, t Tear) (loss writelog.Loss, er
 					return err
 				}
 			}
-			loss, err = r.rewrite(ctx, log, cut, whole)
+			damage.Incomplete = !sure
+			damage.Loss, err = r.rewrite(ctx, log, cut, whole)
 			return err
 		})
 	})
-	return loss, err
+	return damage, err
 }
 
 // Tear.Keep gives the files of the watch second names with this end, and adds a file with writelog.Cut.Flushed.
@@ -246,5 +204,8 @@ func (r *rack) rewrite(
 	if err := r.read(ctx); err != nil {
 		return loss, err
 	}
-	return loss, errors.Join(r.endWatching(ctx), r.sweep(ctx))
+	if r.wantsWatch() {
+		err = os.WriteFile(r.path(downFile), nil, 0o600)
+	}
+	return loss, errors.Join(err, r.endWatching(ctx), r.sweep(ctx))
 }

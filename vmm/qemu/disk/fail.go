@@ -75,7 +75,7 @@ func (r *rack) fail(ctx context.Context, f Fault) error {
 	io := f.IO
 	if !f.Sample.all() {
 		node.Errors, node.States = f.Sample.rules(io)
-		return r.do(ctx, addNode(node), switchRelay(r.id+top, node.Name))
+		return r.rewire(ctx, addNode(node), switchRelay(r.id+top, node.Name))
 	}
 	if io.selects(Reads) {
 		node.Errors = failAll(unix.EIO, "read")
@@ -93,7 +93,7 @@ func (r *rack) fail(ctx context.Context, f Fault) error {
 			Driver: "blklogwrites", Discard: "unmap", File: r.ref(middle), Log: r.ref(side), Interval: endless,
 		}
 	}
-	return r.do(ctx, append(calls, addNode(node), switchRelay(r.id+top, node.Name))...)
+	return r.rewire(ctx, append(calls, addNode(node), switchRelay(r.id+top, node.Name))...)
 }
 
 // stopFailing returns the commands that bypass the filter. QEMU refuses the first if no flushes fail.
@@ -106,5 +106,5 @@ func (r *rack) endFailing(ctx context.Context) error {
 	if !r.graph.has(r.id + side) {
 		calls = calls[1:]
 	}
-	return r.do(ctx, calls...)
+	return r.rewire(ctx, calls...)
 }

@@ -78,11 +78,8 @@ func (d *Disks) PlanFault(ctx context.Context, f Fault) (undo Undo, err error) {
 		if f.watches() && (f.Effect != Stall || !r.hasFile(recordFile)) { // or the watch is that of Record
 			undo = Undo{append(undo.Calls, r.stopWatching()...), r.watchFiles()}
 		}
-		switch f.Effect {
-		case Watch:
-			undo.Files = append(undo.Files, r.keptFiles()...)
-		case Record:
-			undo.Files = append(undo.Files, r.path(recordFile))
+		if undo.Files = append(undo.Files, r.ownFiles(f.Effect)...); f.Effect == Watch {
+			undo.Files = append(undo.Files, r.path(downFile))
 		}
 		return nil
 	})

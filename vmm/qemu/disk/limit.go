@@ -75,7 +75,7 @@ func (r *rack) holdBack(ctx context.Context, f Fault) error {
 	if f.watches() && !r.disk.ReadOnly {
 		err := r.needWatchDrivers(ctx)
 		if err == nil {
-			err = r.watch(ctx)
+			err = r.watchFor(ctx, stallFile)
 		} else if errors.Is(err, vmm.ErrUnsupported) { // no power cut can follow
 			err = nil
 		}

@@ -27,12 +27,24 @@ const (
 	beforeFile = "-before"
 	logFile    = "-log"
 	cutFile    = "-cut"    // empty; exists if the watch belongs to a power cut, and not only to a stall
+	downFile   = "-down"   // empty; tells the next watch that a cut has ended the last, and nothing has run since
 	recordFile = "-record" // empty; exists during Record, even while there is no watch
+	stallFile  = "-stall"  // likewise for a Stall that has a watch
 )
 
 func (r *rack) watchFiles() []string {
-	return []string{r.path(beforeFile), r.path(logFile), r.path(cutFile)}
+	return []string{r.path(beforeFile), r.path(logFile), r.path(marksFile), r.path(cutFile)}
 }
+
+// ownFiles returns the files that end with a fault, even if the watch does not.
+func (r *rack) ownFiles(e Effect) []string {
+	return map[Effect][]string{
+		Watch: append(r.keptFiles(), r.path(cutFile)), Record: {r.path(recordFile)}, Stall: {r.path(stallFile)},
+	}[e]
+}
+
+// wantsWatch reports whether a fault needs a watch for power cuts that are still to come.
+func (r *rack) wantsWatch() bool { return r.hasFile(recordFile) || r.hasFile(stallFile) }
 
 func (r *rack) hasFile(part string) bool {
 	_, err := os.Stat(r.path(part))
@@ -75,20 +87,28 @@ func (r *rack) watchFor(ctx context.Context, owner string) error {
 	return os.WriteFile(r.path(owner), nil, 0o600)
 }
 
-// release ends the part that a fault has in the watch. Record keeps a watch going, and gets a new one after a cut.
+// release ends the part that a fault has in the watch. Record and Stall keep a watch going, and get a new one after a
+// cut.
 func (r *rack) release(ctx context.Context, e Effect) error {
-	owned := map[Effect][]string{Watch: append(r.keptFiles(), r.path(cutFile)), Record: {r.path(recordFile)}}
-	if err := removeFiles(owned[e]...); err != nil {
+	if err := removeFiles(r.ownFiles(e)...); err != nil {
 		return err
 	}
-	records := r.hasFile(recordFile)
-	if r.graph.file(r.id+middle) == r.id+watch && records || r.awaitsCut() {
+	if err := r.settleWatch(ctx, e); err != nil || e != Watch {
+		return err
+	}
+	return removeFiles(r.path(downFile))
+}
+
+// settleWatch leaves the disk with a watch if a fault needs one after the end of another, and otherwise without.
+func (r *rack) settleWatch(ctx context.Context, ended Effect) error {
+	wanted := r.wantsWatch()
+	if r.watched() && wanted || r.awaitsCut() {
 		return nil
 	}
-	if e == Record && r.limit() != "" { // the switch would let waiting requests pass; the limit's end does it
+	if ended == Record && r.limit() != "" { // the switch would let waiting requests pass; the limit's end does it
 		return nil
 	}
-	if err := r.endWatching(ctx); err != nil || !records {
+	if err := r.endWatching(ctx); err != nil || !wanted {
 		return err
 	}
 	if err := r.sweep(ctx); err != nil {
@@ -117,7 +137,14 @@ func (r *rack) watch(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.do(ctx, switchRelay(r.id+middle, r.id+watch))
+	first := unprompted
+	if r.wantsWatch() && !r.hasFile(downFile) { // a sentry or a failed cut has ended the previous watch
+		first = dropped
+	}
+	if err := r.mark(ctx, first); err != nil {
+		return err
+	}
+	return errors.Join(r.do(ctx, switchRelay(r.id+middle, r.id+watch)), r.read(ctx))
 }
 
 // lend creates a file of size bytes, and calls use with a node that QEMU can open during that call.

@@ -192,7 +192,7 @@ func (r *rack) sweep(ctx context.Context) error {
 		}
 	}
 	if len(calls) > 0 {
-		if err := errors.Join(r.do(ctx, calls...), r.read(ctx)); err != nil {
+		if err := errors.Join(r.rewire(ctx, calls...), r.read(ctx)); err != nil {
 			return err
 		}
 	}

@@ -1,0 +1,159 @@
+package injector_test
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"fermata/protocol/api"
+)
+
+// bootWithDisk boots the guest busy with an empty disk.
+func (r *rig) bootWithDisk() {
+	image := filepath.Join(r.dir, "data.raw")
+	r.must(os.WriteFile(image, make([]byte, 1<<20), 0o644))
+	// The firmware would turn the write cache of a virtio-blk disk off.
+	data := &api.DiskSpec{Name: "data", Path: image, Format: "raw", Bus: "virtio-scsi"}
+	r.addGuest("busy", r.program()).Disks = []*api.DiskSpec{data}
+	r.create(&api.CreateGuestsRequest{})
+	r.counts()
+}
+
+// flush flushes the disk as the guest would. The first command does it, and the second makes QEMU count it.
+func (r *rig) flush() {
+	r.diskIO("flush")
+	r.diskIO("aio_flush")
+}
+
+// now returns the present state of a fault.
+func (r *rig) now(f *api.FaultState) *api.FaultState {
+	all := r.faults()
+	return all[slices.IndexFunc(all, func(o *api.FaultState) bool { return o.GetId() == f.GetId() })]
+}
+
+// end ends a fault, and returns its last state.
+func (r *rig) end(f *api.FaultState) *api.FaultState {
+	r.faults(f)
+	return r.now(f)
+}
+
+// cut begins a power cut of the guest busy, and waits until it has struck or failed.
+func (r *rig) cut(keys string) *api.FaultState {
+	state := r.inject("power-cut guests=busy for=1h " + keys)
+	r.await("the power to fail", func() bool {
+		state = r.now(state)
+		return state.GetGuestHits()["busy"] == 1 || len(state.GetFailures()) > 0
+	})
+	return state
+}
+
+// wantLoss cuts the power for a moment. That must lose so many writes, and succeed.
+func (r *rig) wantLoss(after string, writes uint64) {
+	r.t.Helper()
+	if got := r.end(r.cut("")); got.GetLostWrites() != writes || len(got.GetFailures()) > 0 {
+		r.t.Errorf("after %s: %v, want %d lost writes and no failure", after, got, writes)
+	}
+}
+
+// wantDoubt cuts the power for a moment. That must say that it could not lose all that it should.
+func (r *rig) wantDoubt(after string) {
+	r.t.Helper()
+	if got := r.end(r.cut("")); !strings.Contains(strings.Join(got.GetFailures(), ""), "may have survived") {
+		r.t.Errorf("after %s: %v, want a failure", after, got)
+	}
+}
+
+func TestPowerCut_CountsOnlyTheGuestsFlushes(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.bootWithDisk()
+	watch := r.inject("disk-watch guests=busy for=1h")
+	for name, qemuFlushes := range map[string]func(){
+		"a checkpoint": func() { r.checkpoint() },
+		"a pause":      func() { r.end(r.inject("pause guests=busy for=1h")) },
+		"a kill":       func() { r.end(r.inject("kill guests=busy for=1h")) },
+		"a disk fault": func() {
+			fail := r.inject("disk-error guests=busy for=1h io=read")
+			r.diskIO("write 32k 4k")
+			r.end(fail)
+		},
+	} {
+		r.diskIO("write 0 4k")
+		r.flush()
+		r.diskIO("write 8k 4k")
+		qemuFlushes()
+		r.diskIO("write 16k 4k")
+		if name == "a disk fault" {
+			r.wantLoss(name, 3)
+		} else {
+			r.wantLoss(name, 2)
+		}
+	}
+
+	r.diskIO("write 0 4k")
+	r.checkpoint()
+	r.flush() // it finds nothing to do, so the log does not show it
+	r.diskIO("write 8k 4k")
+	r.checkpoint()
+	r.endAgent(syscall.SIGKILL)
+	r.startAgent()
+	r.wantLoss("a flush between two checkpoints", 1)
+
+	r.diskIO("write 0 4k")
+	fail := r.inject("disk-error guests=busy for=1h io=flush")
+	r.diskIO("write 8k 4k")
+	r.end(fail)
+	r.wantLoss("a time of failing flushes", 2)
+	r.faults(watch)
+	r.noDiskTrace()
+}
+
+// A stall keeps its writes losable for each power cut, not only for the first.
+func TestPowerCut_LosesStalledWritesAfterAnotherCut(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.bootWithDisk()
+	stall := r.inject("disk-stall guests=busy for=1h io=write")
+	r.end(r.inject("power-cut guests=busy for=1h after=30m"))
+	for _, after := range []string{"a cut that was cleared", "a cut"} {
+		r.diskIO("aio_write 0 4k")
+		r.wantLoss(after, 1)
+	}
+	r.faults(stall)
+	r.noDiskTrace()
+}
+
+// leaveToSentry lets the agent die, and starts the next one when a sentry has undone the fault.
+func (r *rig) leaveToSentry(f *api.FaultState) {
+	r.endAgent(syscall.SIGKILL)
+	r.await("all sentries but that of the watch to end", func() bool { return len(r.sentries()) == 1 })
+	r.startAgent()
+	r.awaitEnd(f)
+}
+
+func TestPowerCut_SaysWhatSentriesHaveSpared(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.bootWithDisk()
+	watch := r.inject("disk-watch guests=busy for=1h")
+	for _, line := range []string{
+		"power-cut guests=busy for=3s after=2999ms", // its sentry drops the log
+		"disk-error guests=busy for=3s io=read",     // its sentry makes QEMU flush
+	} {
+		f := r.inject(line)
+		r.diskIO("write 0 4k")
+		r.leaveToSentry(f)
+		r.wantDoubt(line)
+	}
+
+	r.diskIO("write 0 4k")
+	r.leaveToSentry(r.inject("power-cut guests=busy for=3s after=2999ms"))
+	r.flush()
+	r.diskIO("write 8k 4k")
+	r.wantLoss("a flush that has made the dropped log useless", 1)
+	r.faults(watch)
+	r.noDiskTrace()
+}

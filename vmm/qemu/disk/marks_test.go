@@ -1,0 +1,41 @@
+package disk
+
+import "testing"
+
+// TestLastFlush tells the guest's flushes from QEMU's. The entries 4, 7 and 9 of the log are flushes, as far as the
+// marks reach. The first mark has seen one of them, and no flush of the guest.
+func TestLastFlush(t *testing.T) {
+	stop := func(own, logged uint64) mark { return mark{Cause: stopped, Flushes: own, Logged: logged} }
+	for name, c := range map[string]struct {
+		marks []mark
+		want  uint64
+		sure  bool
+	}{
+		"only the stop has flushed":         {[]mark{stop(0, 8)}, 4, true},
+		"a checkpoint has flushed, too":     {[]mark{stop(0, 8), {Logged: 8}, stop(0, 10)}, 4, true},
+		"another fault has flushed":         {[]mark{{Cause: rewired, Logged: 10}}, 4, true},
+		"the guest has flushed last":        {[]mark{stop(1, 8)}, 7, true},
+		"it has written after its flush":    {[]mark{stop(1, 10)}, 7, true},
+		"its flush had nothing to do":       {[]mark{stop(0, 8), {Flushes: 1, Logged: 8}, stop(1, 10)}, 7, true},
+		"its flush has failed":              {[]mark{{Failed: 1, Logged: 8}}, 4, true},
+		"it has flushed during a switch":    {[]mark{{Cause: rewired, Flushes: 1, Logged: 10}}, 9, false},
+		"somebody has flushed unnoticed":    {[]mark{{Logged: 8}, stop(0, 10)}, 7, false},
+		"the guest has flushed after that":  {[]mark{{Logged: 8}, {Flushes: 1, Logged: 10}}, 9, true},
+		"each of its writes flushes itself": {[]mark{{Cause: stopped, Logged: 10, Uncached: true}}, 9, true},
+		"a write may have flushed itself":   {[]mark{{Forces: true, Writes: 1, Logged: 8}}, 7, true},
+		"no write has flushed itself":       {[]mark{stop(0, 8), {Forces: true, Writes: 1, Logged: 8}}, 4, true},
+		"such a write may be under way":     {[]mark{{Cause: rewired, Forces: true, Logged: 8}}, 7, false},
+		"a sentry has flushed, too":         {[]mark{{Flushes: 2, Logged: 10, Failing: true}}, 9, false},
+	} {
+		got, sure := lastFlush(append([]mark{{Logged: 5}}, c.marks...), []uint64{4, 7, 9})
+		if got != c.want || sure != c.sure {
+			t.Errorf("%s: %d entries survive, sure: %t; want %d and %t", name, got, sure, c.want, c.sure)
+		}
+	}
+	if got, sure := lastFlush([]mark{{}, stop(0, 4)}, []uint64{3}); got != 0 || !sure {
+		t.Errorf("%d entries survive, sure: %t, although the guest has never flushed", got, sure)
+	}
+	if _, sure := lastFlush([]mark{{Cause: dropped}, stop(0, 4)}, []uint64{3}); sure {
+		t.Error("a lost log leaves no doubt")
+	}
+}
