@@ -59,22 +59,24 @@ func parse(args []string, stderr io.Writer) (o options, asJSON bool, err error) 
 	flags.StringVar(&o.Accel, "accel", "tcg", "tcg or kvm")
 	flags.IntVar(&o.Slow, "slow", 1, "multiply leases and time limits by this `factor`, for a slow or busy machine")
 	without := flags.String("without", "", "`steps` to leave out, with commas: "+strings.Join(optionalSteps(), ", "))
+	favour := flags.String("favour", "", "`steps` to take often, with commas")
 	asJSON, err = result.ParseFlags(flags, args, func() error {
-		o.Without = strings.FieldsFunc(*without, func(c rune) bool { return c == ',' })
+		isComma := func(c rune) bool { return c == ',' }
+		o.Without, o.Favour = strings.FieldsFunc(*without, isComma), strings.FieldsFunc(*favour, isComma)
 		return o.check()
 	})
 	flags.Visit(func(f *flag.Flag) {
-		if slices.Contains([]string{"fermata", "guest", "accel", "slow", "without"}, f.Name) {
+		if slices.Contains([]string{"fermata", "guest", "accel", "slow", "without", "favour"}, f.Name) {
 			o.repeat += fmt.Sprintf(" -%s=%s", f.Name, f.Value)
 		}
 	})
 	return o, asJSON, err
 }
 
-// optionalSteps leaves one step that always has something to do.
 // spilling is a setting that -without turns off, because earlier releases refuse it.
 const spilling = "spill"
 
+// optionalSteps leaves one step that always has something to do.
 func optionalSteps() []string {
 	return append(slices.DeleteFunc(walker.Names(), func(name string) bool { return name == "checkpoint" }), spilling)
 }
@@ -89,6 +91,11 @@ func (o options) check() (err error) {
 	for _, path := range []string{o.Fermata, o.Kernel} {
 		if info, statErr := os.Stat(path); path != "" && (statErr != nil || info.IsDir()) {
 			err = errors.Join(err, fmt.Errorf("%s is not a file; -fermata and -guest want the path of one", path))
+		}
+	}
+	for _, name := range o.Favour {
+		if !slices.Contains(walker.Names(), name) {
+			err = errors.Join(err, fmt.Errorf("-favour %s: want some of %s", name, strings.Join(walker.Names(), ", ")))
 		}
 	}
 	optional := optionalSteps()

@@ -37,6 +37,11 @@ type Answer struct {
 	Line  string // as it was printed
 }
 
+// Request returns what to type at a guest's console. The answer is a line that begins with the ID.
+func Request(id uint32, stamp Stamp, work Work) string {
+	return fmt.Sprintf("\n%d %d %d %d.", id, stamp, work, id+uint32(stamp)+uint32(work))
+}
+
 // Ask sends a request to the socket of a guest's serial port. The stamp 0 leaves the guest's stamp as it is.
 //
 // On error: the guest may have got the request, or may still get it.
@@ -51,8 +56,7 @@ func Ask(ctx context.Context, socket string, stamp Stamp, work Work, patience ti
 		return Answer{}, err
 	}
 	id := rand.Uint32N(1e6) // a restored guest may still answer an old request
-	request := fmt.Appendf(nil, "\n%d %d %d %d.", id, stamp, work, id+uint32(stamp)+uint32(work))
-	if _, err := conn.Write(request); err != nil {
+	if _, err := io.WriteString(conn, Request(id, stamp, work)); err != nil {
 		return Answer{}, err
 	}
 	lines := bufio.NewScanner(conn)

@@ -18,9 +18,10 @@ const (
 	Damage         Kind = "damage"          // something is damaged, or said to be, although the walk damages nothing
 	MissingEvent   Kind = "missing-event"   // the history lacks an entry
 	FailedStep     Kind = "failed-step"     // a step has failed although nothing disturbed it
+	WrongVerdict   Kind = "wrong-verdict"   // a campaign or a fault reports something else than has happened
 	Stuck          Kind = "stuck"           // the installation does not come to rest
 	Crash          Kind = "crash"           // a daemon has crashed
-	Leak           Kind = "leak"            // something is left after the last cluster
+	Leak           Kind = "leak"            // something is left after the last cluster, or of a campaign
 )
 
 // Finding is a broken promise.

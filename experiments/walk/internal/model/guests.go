@@ -42,6 +42,12 @@ func (m *Model) learnStamps(t Turn) {
 	}
 }
 
+// Stamps returns those that a guest can have in a checkpoint.
+func (m *Model) Stamps(checkpoint, name string) []guest.Stamp {
+	c := m.known[checkpoint]
+	return m.stamps[member{c.Cluster, name}].during(c.Cut)
+}
+
 // endsWith reports whether a stamp is the last of a turn. All faults have ended before it is given.
 func (t Turn) endsWith(stamp guest.Stamp) bool {
 	for _, p := range slices.Backward(t.Probes) {

@@ -66,12 +66,27 @@ func (w *walker) openFiles() (counts []int) {
 	return counts
 }
 
+// filesOf returns the files of the clusters with a prefix, apart from hot sets, of which a node keeps the latest.
+func filesOf(prefix string, h *rig.Host, volumes ...rig.Volume) (files []string) {
+	for _, v := range volumes {
+		files = append(files, h.Files(v)...)
+	}
+	return slices.DeleteFunc(files, func(f string) bool {
+		return !strings.Contains(f, prefix) || strings.Contains(f, "/touched/")
+	})
+}
+
 // windUp checks all guests and the repository in full, deletes the clusters, and checks that they leave nothing.
 func (w *walker) windUp(ctx context.Context, openFiles []int) error {
 	w.log("END")
 	a := w.alone(ctx, original)
 	if err := a.awaitScheduled(); err != nil {
 		return err
+	}
+	for _, c := range slices.Clone(w.campaigns) {
+		if err := unexcused(a.clean(c)); err != nil {
+			return err
+		}
 	}
 	w.readsAll = true
 	if err := w.audit(ctx, a.rand, 4); err != nil {
@@ -93,10 +108,7 @@ func (w *walker) windUp(ctx context.Context, openFiles []int) error {
 			if pids := h.Processes(rig.QEMU, rig.Gateway, rig.Sentry); len(pids) > 0 {
 				return fmt.Errorf("%s still has %d processes of guests", h.Name, len(pids))
 			}
-			ofBranches := slices.DeleteFunc(h.Files(rig.State), func(f string) bool {
-				// A node keeps the hot set of a guest for its next restart.
-				return !strings.Contains(f, branchPrefix) || strings.Contains(f, "/touched/")
-			})
+			ofBranches := filesOf(branchPrefix, h, rig.State)
 			if files := slices.Concat(h.Files(rig.Memory), h.Files(rig.Tier), ofBranches); len(files) > 0 {
 				return fmt.Errorf("%s still has %v", h.Name, files)
 			}

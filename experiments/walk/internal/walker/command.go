@@ -16,6 +16,7 @@ import (
 
 // Exit statuses, from docs/scripting.md.
 const (
+	statusInvalid     = 2
 	statusNotFound    = 3
 	statusBusy        = 6
 	statusUnavailable = 7
@@ -38,6 +39,10 @@ type refusal struct {
 
 func (r *refusal) Error() string {
 	return fmt.Sprintf("fermata %s: exit status %d: %s", r.line, r.status, r.said)
+}
+
+func (r *refusal) says(status int, text string) bool {
+	return r.status == status && strings.Contains(r.said, text)
 }
 
 // unexcused returns what the error of a step means for the walk: nothing, a finding, or that the walk itself is broken.
@@ -67,6 +72,7 @@ type report struct {
 	Guests           json.RawMessage // a list, or a number
 	Clusters         []drained
 	Nodes            []struct{ Clusters []drained }
+	Faults           []injected
 
 	span model.Span // of the command
 }
@@ -76,6 +82,7 @@ type command struct {
 	line    string               // its words contain no spaces
 	excuse  func(*refusal) bool  // reports whether it may fail so even if nothing disturbs it; optional
 	failed  func(from time.Time) // is called for each attempt that has failed; optional
+	killed  bool                 // an interrupt is a SIGKILL
 	reports bool                 // its output fits a report
 }
 
@@ -128,6 +135,9 @@ func (a *act) callOnce(c command) (rep report, err error) {
 		args = append(args, "-o", "json")
 	}
 	cmd := a.rig.Command(ctx, args...)
+	if c.killed {
+		cmd.Cancel = func() error { return cmd.Process.Kill() }
+	}
 	var out, said bytes.Buffer
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = &out, &said, a.patience()
 	rep.span.From = time.Now()

@@ -67,12 +67,14 @@ func (a *act) cancel() error {
 		a.away(h, "hangs until Ctrl-C")
 		thaw, delay = h.Freeze(), a.usual
 	}
-	a.ready()
+	if a.ready(); a.first.traits&lengthy != 0 { // it is under way already
+		delay /= 16
+	}
 	if a.sleep(delay); a.isOver() {
 		return cmp.Or(thaw(), errSkipped)
 	}
 	a.interrupt()
-	a.sleep(a.usual / 2)
+	a.sleep(min(a.usual/2, a.lease()))
 	return thaw()
 }
 

@@ -1,7 +1,7 @@
 package walker
 
 import (
-	"strings"
+	"slices"
 	"time"
 
 	"fermata/experiments/walk/internal/guest"
@@ -16,13 +16,35 @@ func (a *act) guest() *api.GuestStatus {
 
 // inject injects a fault, and gives it time to strike. It ends with the move at the latest.
 func (a *act) inject(victim, fault string) error {
-	a.note(func(t *turn) { t.injected = true })
-	_, err := a.call(command{
-		line:   "inject " + a.cluster + " " + fault + " --guests " + victim,
-		excuse: func(r *refusal) bool { return r.status == statusBusy && strings.Contains(r.said, "lazy") },
-	})
+	_, err := a.injectUnless(victim, fault, func(r *refusal) bool { return r.says(statusBusy, "lazy") })
 	a.sleep(150 * time.Millisecond)
 	return err
+}
+
+// injectUnless injects a fault, which may be refused with an excuse, and returns its ID.
+func (a *act) injectUnless(victim, fault string, excuse func(*refusal) bool) (string, error) {
+	a.note(func(t *turn) { t.injected = true })
+	rep, err := a.call(command{
+		line: "inject " + a.cluster + " " + fault + " --guests " + victim, reports: true, excuse: excuse,
+	})
+	return rep.ID, err
+}
+
+// injected is a fault in the output of "inject list" and "inject clear".
+type injected struct {
+	ID, State string
+	Hits      uint64
+	Failures  []string
+	Unflushed []struct{ Number int }
+}
+
+// injection runs "inject list" or "inject clear", and returns what it says of a fault.
+func (a *act) injection(verb, id string) (injected, error) {
+	rep, err := a.call(command{line: "inject " + verb + " " + a.cluster, reports: true})
+	if i := slices.IndexFunc(rep.Faults, func(f injected) bool { return f.ID == id }); i >= 0 {
+		return rep.Faults[i], err
+	}
+	return injected{}, err
 }
 
 func (a *act) injectWire() error {

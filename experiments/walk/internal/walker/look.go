@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -70,7 +71,9 @@ func (w *walker) look(ctx context.Context) error {
 	}
 	list, err := ask(ctx, w, api.OperatorClient.ListClusters, &api.ListClustersRequest{})
 	if err == nil {
-		w.clusters = list.GetClusters()
+		w.clusters = slices.DeleteFunc(list.GetClusters(), func(c *api.Cluster) bool {
+			return strings.HasPrefix(c.GetName(), campaignPrefix)
+		})
 		w.notePolicies()
 	}
 	return err

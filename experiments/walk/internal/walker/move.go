@@ -84,6 +84,13 @@ func (w *walker) move(ctx context.Context, m plan.Move) error {
 	if err := w.rest(ctx, r); err != nil {
 		return err
 	}
+	if worked, err := a.concludeCampaigns(); err != nil {
+		return err
+	} else if worked {
+		if err := w.rest(ctx, r); err != nil {
+			return err
+		}
+	}
 	// What has survived a deletion must still restart.
 	now := w.stableCheckpoints()
 	if slices.ContainsFunc(before, func(id string) bool { return !slices.Contains(now, id) }) {
@@ -122,7 +129,10 @@ func (w *walker) perform(ctx context.Context, cluster string, all []step, seed u
 	defer interrupt()
 	over := make(chan struct{})
 	s := &scene{cluster: cluster, shared: len(all) > 1, first: all[0], interrupt: interrupt, over: over}
-	s.usual = cmp.Or(w.took[all[0].name], 200*time.Millisecond)
+	if s.usual = 200 * time.Millisecond; all[0].traits&lengthy != 0 {
+		s.usual = 2 * w.lease()
+	}
+	s.usual = cmp.Or(w.took[all[0].name], s.usual)
 	errs := make([]error, len(all))
 	var leading, beside sync.WaitGroup
 	leading.Add(len(all) - 1)
@@ -130,7 +140,10 @@ func (w *walker) perform(ctx context.Context, cluster string, all []step, seed u
 		a := &act{w, s, ctx, rand.New(rand.NewPCG(seed, uint64(i+1))), sync.OnceFunc(leading.Done)}
 		beside.Go(func() {
 			defer a.ready()
-			if all[i].traits&leads == 0 && (all[i].traits&lasts == 0 || a.oneIn(3)) {
+			if all[0].traits&lengthy != 0 && !a.oneIn(8) { // or it would only ever meet the first of many parts
+				a.ready()
+				a.sleep(a.moment())
+			} else if all[i].traits&leads == 0 && (all[i].traits&lasts == 0 || a.oneIn(3)) {
 				a.ready()
 				leading.Wait()
 				if all[i].role != plan.Work || a.oneIn(2) { // a command needs time to start, like the first

@@ -32,7 +32,7 @@ func (w *walker) probeAll(ctx context.Context, work guest.Work) error {
 	stamp := w.nextStamp()
 	w.log("  stamp %d", stamp)
 	for _, c := range w.clusters {
-		var all errgroup.Group
+		all, hopeful := errgroup.WithContext(ctx) // nobody hears from a guest that has missed the stamp
 		for _, g := range c.GetGuests() {
 			all.Go(func() error {
 				// A new stamp whose answer gets lost would wipe out the evidence.
@@ -43,7 +43,7 @@ func (w *walker) probeAll(ctx context.Context, work guest.Work) error {
 				if err != nil || a.Heard == stamp {
 					return err
 				}
-				hearing, cancel := context.WithTimeoutCause(ctx, w.patience()/10,
+				hearing, cancel := context.WithTimeoutCause(hopeful, w.patience()/10,
 					fmt.Errorf("guest %s of %s gets no frames", g.GetName(), c.GetName()))
 				defer cancel()
 				return wait.Backoff(hearing, 20*time.Millisecond, 200*time.Millisecond, func() (bool, error) {

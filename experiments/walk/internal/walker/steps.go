@@ -3,6 +3,7 @@ package walker
 import (
 	"slices"
 
+	"fermata/experiments/walk/internal/campaign"
 	"fermata/experiments/walk/internal/plan"
 	"fermata/experiments/walk/internal/rig"
 	"fermata/protocol/failpoint"
@@ -30,12 +31,15 @@ const (
 	undrained                    // it mostly gets a transient one, too, if there are tiers
 	leads                        // always begins before the step that it disturbs
 	lasts                        // often does
+	lengthy                      // takes seconds
 
 	// The subjects of a step. Steps with a common one meet more often.
 	onTier
 	onRepo
 	onRound
 	onLazy
+
+	ofCampaign = saved | lengthy | onRepo | onLazy
 )
 
 var steps = []step{
@@ -70,10 +74,17 @@ var steps = []step{
 	{"export-import", plan.Work, 4, saved | onRepo, nil, (*act).exportAndImport},
 	{"verify", plan.Work, 4, saved, nil, (*act).verify},
 
+	{"campaign-run", plan.Work, 1, ofCampaign, plannedPoints, startCampaign(campaign.Run)},
+	{"campaign-explore", plan.Work, 1, ofCampaign, plannedPoints, startCampaign(campaign.Explore)},
+	{"campaign-crashes", plan.Work, 1, ofCampaign, plannedPoints, startCampaign(campaign.Crashes)},
+	{"campaign-clean", plan.Work, 2, onRepo, nil, (*act).cleanCampaign},
+
 	{"inject-wire", plan.Work, 6, lasts | onRound, nil, (*act).injectWire},
 	{"inject-guest", plan.Work, 3, lasts, nil, (*act).injectGuest},
 	{"inject-disk", plan.Work, 4, lasts | onRound, nil, (*act).injectDisk},
 	{"inject-reset", plan.Work, 3, lasts, nil, (*act).injectReset},
+	{"inject-freeze", plan.Work, 2, lasts | onRound, nil, (*act).injectFreeze},
+	{"lose-writes", plan.Work, 2, lasts | onRound, nil, (*act).loseWrites},
 	{"guest-crash", plan.Solo, 2, 0, nil, (*act).crashGuest},
 
 	{"cancel", plan.Rider, 24, staple | leads | onRound, nil, (*act).cancel},
@@ -98,6 +109,9 @@ var steps = []step{
 	{"etcd-restore", plan.Solo, 1, 0, nil, (*act).restoreEtcd},
 }
 
+// favouredWeight is that of the steps in Config.Favour, and above all others.
+const favouredWeight = 64
+
 // Names returns the names of all steps.
 func Names() (names []string) {
 	for _, s := range steps {
@@ -113,6 +127,9 @@ func stepNamed(name string) step {
 // options returns the steps that the settings and flags allow.
 func (w *walker) options() (all []plan.Option) {
 	for _, s := range steps {
+		if slices.Contains(w.Favour, s.name) {
+			s.weight, s.traits = favouredWeight, s.traits|staple
+		}
 		if (s.traits&tiered == 0 || w.Settings.TierMiB > 0) && !slices.Contains(w.Without, s.name) {
 			all = append(all, plan.Option{
 				Name: s.name, Role: s.role, Weight: s.weight, Subjects: uint(s.traits & (onTier | onRepo | onRound | onLazy)),

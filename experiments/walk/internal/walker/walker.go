@@ -32,6 +32,7 @@ type Config struct {
 	Steps    int       // without those that are skipped
 	Until    time.Time // no step begins later; zero: no limit
 	Without  []string  // steps to leave out
+	Favour   []string  // steps to take often
 	Settings plan.Settings
 	Script   []plan.Move // if set, replaces the moves of the seed
 }
@@ -51,14 +52,15 @@ type walker struct {
 	history   cursor
 	disturbed time.Time // when the last fault ended
 
-	mu       sync.Mutex
-	turn     turn                     // guarded by mu while steps run, like the following
-	tally    Tally                    // of this seed
-	stamp    guest.Stamp              // the latest
-	took     map[string]time.Duration // by step: about how long it takes
-	named    int                      // branches and exports so far
-	checked  map[string]bool          // incarnations of guests that have read all their data
-	readsAll bool                     // at the end: guests read everything, even what has not arrived
+	mu        sync.Mutex
+	turn      turn                     // guarded by mu while steps run, like the following
+	tally     Tally                    // of this seed
+	stamp     guest.Stamp              // the latest
+	took      map[string]time.Duration // by step: about how long it takes
+	named     int                      // branches and exports so far
+	checked   map[string]bool          // incarnations of guests that have read all their data
+	campaigns []*started               // oldest first
+	readsAll  bool                     // at the end: guests read everything, even what has not arrived
 }
 
 // turn is a model.Turn, and what the walker itself must know to come to rest.
