@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"time"
 
 	"fermata/nodeagent/fabric"
+	"fermata/nodeagent/fabric/impair"
 )
 
 // Sizes of the frames that show that a trace has started and that it has reported everything.
@@ -37,6 +39,8 @@ func (n *node) follow(t *testing.T, peer int) (end func() string) {
 				switch {
 				case e.Point:
 					reported += fmt.Sprintf("[%s %d]", e.NIC, e.Epoch)
+				case e.Struck != "":
+					reported += fmt.Sprintf("{%s %d %s}", e.NIC, len(e.Data), e.Struck)
 				case len(e.Data) != first && len(e.Data) != last:
 					reported += fmt.Sprintf("(%s %d %d)", e.NIC, len(e.Data), e.Epoch)
 				}
@@ -90,6 +94,31 @@ func TestTrace_ReportsFramesAndPoints(t *testing.T) {
 		n.fabric.EndCut(clusterName, 2)
 	}
 	w.awaitAll()
+}
+
+// The receiver's node reports a frame again if a fault has an effect on it, and says which.
+func TestTrace_MarksStruckFrames(t *testing.T) {
+	for _, rule := range []impair.Rule{
+		{Action: impair.Drop}, {Action: impair.Corrupt}, {Action: impair.Duplicate},
+		{Action: impair.Delay, Delay: time.Millisecond}, {Action: impair.Reorder, Delay: time.Hour},
+	} {
+		t.Run(string(rule.Action), func(t *testing.T) {
+			w := newRig(t, 2, 1, 0, nil)
+			to, from := w.nodes[0].guests[0], w.nodes[1].guests[0]
+			end := w.nodes[0].follow(t, from.id)
+			rule.Links, rule.Skip, rule.Count = []impair.Link{{From: "g2", To: "g1"}}, 1, 1
+			w.beginFault(rule)
+			to.setDeaf(true) // it would take a corrupted frame for an error
+			for size := 60; size < 64; size++ {
+				from.send(to.id, size)
+			}
+			w.awaitHits(1)
+			w.readFault(true)
+			if got, want := end(), fmt.Sprintf("{g1/nic0 61 fault f: %s, from g2 to g1}", rule.Action); got != want {
+				t.Errorf("%s, want %s", got, want)
+			}
+		})
+	}
 }
 
 func TestTrace_Refuses(t *testing.T) {
