@@ -206,3 +206,33 @@ func TestInject_IsInTheHistory(t *testing.T) {
 		t.Errorf("the history has %q", got)
 	}
 }
+
+// Between a node of an earlier release and any other, frames with a foreign source address evade all faults.
+func TestInject_NamesNodesThatLetFramesEvade(t *testing.T) {
+	l := newLeasedRig(t, "n1", "n2", "n3")
+	c := l.ready(0)
+	c.running("web", "a", "b", "c")
+	l.agents["n3"].Amend(func(n *api.NodeInfo) { n.Features = []string{api.FeatureFaults} })
+	l.heartbeats(c, "n3", 2)
+	a, b, old := []string{"a"}, []string{"b"}, []string{"c"}
+	for _, row := range []struct {
+		fault  *api.Fault
+		evaded bool
+	}{
+		{&api.Fault{Kind: "partition", Guests: a}, true},
+		{&api.Fault{Kind: "drop", Guests: old, To: a, OneWay: true}, true},
+		{&api.Fault{Kind: "hold"}, true},
+		{&api.Fault{Kind: "partition", Guests: a, To: b}, false},
+		{&api.Fault{Kind: "pause", Guests: old}, false},
+	} {
+		row.fault.ForMs = hourMS
+		cleared, err := c.clearInjections(c.mustInject("", row.fault).GetId())
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := cleared.GetInjections()[0]
+		if said := got.GetFailures(); row.evaded != (len(said) == 1 && strings.Contains(said[0], "node n3")) {
+			t.Errorf("%v, want a failure that names n3: %t", got, row.evaded)
+		}
+	}
+}

@@ -31,6 +31,27 @@ type incarnation struct {
 	injects map[string]*api.NodeInfo // its nodes whose agents know faults
 }
 
+// evasion says why some frames may evade a valid fault, or returns "".
+func (inc incarnation) evasion(f *api.Fault) string {
+	if injection.PlaceOf(f) != injection.Wire {
+		return ""
+	}
+	guests := slices.Concat(f.GetGuests(), f.GetTo())
+	if len(f.GetGuests()) == 0 || len(f.GetTo()) == 0 {
+		guests, _ = inc.wired(f, inc.cards()) // split has reported the error
+	}
+	nodes := map[string]bool{}
+	for _, g := range guests {
+		nodes[inc.nodes[g]] = true
+	}
+	for _, node := range slices.Sorted(maps.Keys(nodes)) {
+		if len(nodes) > 1 && !slices.Contains(inc.injects[node].GetFeatures(), api.FeatureSignedFrames) {
+			return fmt.Sprintf("frames with a foreign source address may evade it until node %s is upgraded", node)
+		}
+	}
+	return ""
+}
+
 // ask calls all nodes at once, and returns their answers and errors in the same order.
 func ask[T proto.Message](
 	ctx context.Context, inc incarnation, nodes []string, call func(context.Context, string, api.NodeClient) (T, error),

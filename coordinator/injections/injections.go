@@ -96,6 +96,9 @@ func (in *Injector) begin(ctx context.Context, whole *api.Injection, dryRun bool
 				"upgrade it")
 		}
 	}
+	if why := inc.evasion(whole.GetFault()); why != "" { // the nodes keep whole, so an upgrade does not hide this
+		whole.Details, whole.Failures = []string{"failed: " + why}, []string{why}
+	}
 	call := func(checkOnly bool) ([]*api.FaultState, error) {
 		begin := func(ctx context.Context, node string, c api.NodeClient) (*api.FaultState, error) {
 			part := parts[node]

@@ -13,6 +13,7 @@ const (
 	FeatureLazyMemory     = "lazy-memory"     // memory, in_place, share_memory and new_generation of CreateGuestsRequest
 	FeatureMembersDigest  = "members-digest"  // PrepareRoundRequest.members_sha256
 	FeaturePoweredOff     = "powered-off"     // GuestImage.powered_off and PrepareRoundRequest.leaves_out
+	FeatureSignedFrames   = "signed-frames"   // no field: its links name the sender of a frame with a foreign source
 	FeatureTakeBack       = "take-back"       // no field: its rounds take back packs that a sweep has condemned
 	FeatureTopology       = "topology"        // topology, pin and huge_pages of GuestSpec
 	FeatureTrickle        = "trickle"         // the service Trickle
@@ -26,7 +27,7 @@ func Features() []string {
 		FeatureBench, FeatureBoot,
 		FeatureDiskKinds, FeatureFencing, FeatureGateway, FeatureHooks, FeatureMembersDigest,
 		FeaturePoweredOff, FeatureTakeBack, FeatureTopology, FeatureTrickle, FeatureWatchdogDevice,
-		FeatureLazyMemory, FeatureFaults, FeatureUserDataParts, FeatureFinal,
+		FeatureLazyMemory, FeatureFaults, FeatureUserDataParts, FeatureFinal, FeatureSignedFrames,
 	}
 }
 
