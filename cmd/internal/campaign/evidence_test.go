@@ -161,6 +161,17 @@ func TestExplore_FindsAPathThatRepeatAndShrinkTake(t *testing.T) {
 	}
 }
 
+// Whichever fault comes first is inconclusive. The others follow, and then it comes again.
+func TestExplore_TriesAnInconclusiveFaultAgainFirst(t *testing.T) {
+	r := newRig(t)
+	r.want(exitInconclusive, "explore", "--seed", "3", "--out", r.out, r.file(boots+"explore: {patterns: never}\n"+
+		"draw: {plans: 7, from: [{kind: reset, guests: any}, {kind: flip, guests: any}]}\n"+
+		"checks: [{host: test $FERMATA_TRIAL != 1 || exit 125}]"))
+	if all := r.trials(); all[6].Faults[0].Text != all[0].Faults[0].Text {
+		t.Errorf("the first trial has had %s, and the seventh %s", all[0].Faults[0].Text, all[6].Faults[0].Text)
+	}
+}
+
 func TestSearches_RefuseByName(t *testing.T) {
 	r := &rig{t: t, dir: t.TempDir(), address: "unix:nobody"}
 	const cut = "plans: [{faults: [{kind: power-cut, guests: a, for: 1s, torn: true}]}]\n"

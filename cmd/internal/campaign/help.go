@@ -73,7 +73,9 @@ on the host, those that it prints.
 A trial fails if a check fails or a guest crashes. It passes only if the load
 was at work during each fault and did not fail before the first, each fault had
 an effect on each of its "guests", all steps ran, and no guest ended unplanned.
-Otherwise it is inconclusive, as it always is if a node is lost. A "wait" in the
+Otherwise it is inconclusive, as it always is if a node is lost. If a load fails
+after a fault that came within its first second, it must work without faults;
+the campaign tries that once, and then runs the trial again. A "wait" in the
 load stands for work that goes on in the background. The state repeats, but the
 future does not: the same plan may have different verdicts.`
 
@@ -114,9 +116,10 @@ and the probes agree. Only the groups of a pattern count, so leave numbers out
 of them. "plans" of "draw" is the number of trials, and "duration" the least
 time of each. Listed plans are ignored.
 
-The load goes on from one state to the next. It must "run" in guests, which need
-setsid, or "type" there; a load on the host is refused. It has no timeout. When
-it succeeds, it is begun again; after a failure or a boot, in the next trial.
+The load precedes the faults, and goes on from one state to the next. It must
+"run" in guests, which need setsid, or "type" there; a load on the host is
+refused. Its timeout limits only its launch. When it succeeds, it is begun
+again; after a failure or a boot, in the next trial.
 
 The search ends at the first failure. Its path is a plan with a "phase" for each
 trial on it, which "confirm", "fermata campaign repeat" and "shrink" run from

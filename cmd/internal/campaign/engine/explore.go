@@ -27,7 +27,7 @@ type exploration struct {
 
 type explored struct {
 	outcome.Trial
-	tried map[string]int // by scenario.Shape
+	tried map[string]int // by scenario.Shape; a pass counts twice, so faults that may have missed come again first
 }
 
 // changeTo returns the change from this state to a signature.
@@ -110,10 +110,12 @@ func (x *exploration) learn(t outcome.Trial) {
 	if x.steps++; from == nil { // the file of trials was edited
 		return
 	}
-	from.tried[scenario.Shape(PlanOf(t).Faults[len(from.Faults):])]++
+	shape := scenario.Shape(PlanOf(t).Faults[len(from.Faults):])
+	from.tried[shape]++
 	if x.frontier.Use(t.Step.From); t.Verdict != outcome.Pass {
 		return
 	}
+	from.tried[shape]++
 	kept := t.Step.Checkpoint != ""
 	if x.frontier.Reach(t.Number, from.changeTo(t.Step.Signature), kept); kept {
 		t.Timeline = nil

@@ -43,6 +43,9 @@ func (s Step) InGuests() bool { return s.Host == "" && s.Wait == 0 }
 // OnlyForbids reports whether the step has nothing to wait for, but looks at what consoles have shown so far.
 func (s Step) OnlyForbids() bool { return s.Forbid != nil && s.Expect == nil }
 
+// GoesOn reports whether the step, as a load, lives in its guests, and so can go on from one phase to the next.
+func (s Step) GoesOn() bool { return s.Run != "" || s.Type != "" }
+
 // stepKeys are the keys that steps have everywhere.
 const stepKeys = "name in user run host type expect timeout "
 

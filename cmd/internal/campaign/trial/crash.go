@@ -43,7 +43,7 @@ func UntilCut(number int, at *Instant) Way {
 				failure = c.standStill(ctx, cut, at)
 				halt()
 			}
-			c.disturb(running, begun, strikes, func() { c.load(running, begun, nil, false) })
+			c.disturb(running, begun, strikes, func() { c.load(running, begun, false) })
 			all, err := c.Operator.ListInjections(ctx, &api.ListInjectionsRequest{Cluster: c.Cluster})
 			for _, s := range strikes {
 				if s.id != "" {

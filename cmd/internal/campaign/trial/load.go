@@ -14,18 +14,11 @@ import (
 // endless is the end of a load that nobody can see end.
 const endless = 1000 * time.Hour
 
-// load runs the steps of the load. In a plan with phases, it leaves those to work that can go on by themselves.
-func (v *visit) load(ctx context.Context, begun time.Time, background *carried, phased bool) {
-	var finite []scenario.Step
-	for i, s := range v.File.Load {
-		switch {
-		case s.OnlyForbids():
-		case phased && (s.Run != "" || s.Type != ""):
-			background.start(i, s, begun)
-		default:
-			finite = append(finite, s)
-		}
-	}
+// load runs the steps of the load. In a plan with phases, it leaves out those that are carried.
+func (v *visit) load(ctx context.Context, begun time.Time, phased bool) {
+	finite := slices.DeleteFunc(slices.Clone(v.File.Load), func(s scenario.Step) bool {
+		return s.OnlyForbids() || phased && s.GoesOn()
+	})
 	together(finite, func(s scenario.Step) {
 		if wait.For(ctx, time.Until(begun.Add(s.At))) == nil {
 			for _, r := range v.do(ctx, s, v.attempt) {
@@ -43,8 +36,8 @@ func LoadAlone(longest time.Duration) Way {
 			working, halt := context.WithCancel(ctx) // at a deadline, steps would be overdue
 			defer halt()
 			defer time.AfterFunc(longest, halt).Stop()
-			background := c.newCarried(working)
-			if c.load(working, begun, background, o.Plan.Phased); o.Plan.Phased {
+			background := c.carryLoad(working)
+			if c.load(working, begun, o.Plan.Phased); o.Plan.Phased {
 				<-working.Done()
 			}
 			background.end()

@@ -116,8 +116,11 @@ const (
 // phase runs the load, injects faults, clears them and heals. Unless they stay, the caller must end the load.
 func (c *course) phase(ctx context.Context, faults []scenario.Fault) (*carried, ending) {
 	strikes, begun := c.open(ctx, faults)
-	load := c.newCarried(ctx)
-	c.disturb(ctx, begun, strikes, func() { c.load(ctx, begun, load, c.order.Plan.Phased) })
+	load := c.carryLoad(ctx)
+	if c.order.Plan.Phased {
+		begun = time.Now() // the times of a phase count from when its load is at work
+	}
+	c.disturb(ctx, begun, strikes, func() { c.load(ctx, begun, c.order.Plan.Phased) })
 	if c.stuck = c.clear(ctx, strikes); c.stuck != nil {
 		c.doubt(oneLine("the faults could not be cleared: " + c.stuck.Error()))
 		load.end()

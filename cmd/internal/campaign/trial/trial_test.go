@@ -87,6 +87,15 @@ func TestPhases_ComeInOrder(t *testing.T) {
 	}
 }
 
+func TestPhases_BeginWhenTheLoadIsAtWork(t *testing.T) {
+	const pause = "{kind: pause, guests: a, for: 1ms, phase: 1}"
+	newWorld(t).want(open, "it has not begun: no login", passes+"load: [{in: a, run: work, timeout: 50ms}]", pause)
+	got := newWorld(t).want(pass, "", passes+"load: [{in: a, type: say working}]", pause)
+	if first := got.Timeline[0]; first.Kind != outcome.LoadEvent {
+		t.Errorf("timeline %+v, want the load first", got.Timeline)
+	}
+}
+
 func TestFaults_CanEndWithTheLoad(t *testing.T) {
 	const text = passes + "duration: load\nload: [{host: 'true'}]"
 	w := newWorld(t)
@@ -208,6 +217,14 @@ checks: [{host: 'test $(cat a/starts heals | wc -l) = 3'}]
 	if n := strings.Count(w.logs["b"], "say begun"); n != 1 {
 		t.Errorf("the load was typed %d times", n)
 	}
+}
+
+func TestPhases_NoticeABrokenLoadHoweverShortTheyAre(t *testing.T) {
+	server, guests := operatortest.WithGuests(t)
+	w := worldOf(t, server)
+	w.dir = guests.Dir
+	w.want(open, "exit status 3", passes+"load: [{in: a, run: exit 3}]\nheal: [{host: test -e a/fermata-load-*/status}]",
+		"{kind: flip, guests: a, phase: 1}")
 }
 
 func TestEvidence(t *testing.T) {
