@@ -1,4 +1,4 @@
-// Command campaign measures campaigns of three emulated guests on one node. It has these parts:
+// Command campaign measures campaigns of emulated guests on one node. It has these parts:
 //
 //	rate        Trials of one second, by turns after a fresh boot and after rewinds. The gain depends on the time
 //	            of a boot, so there are two systems: the register of the samples, in a RAM disk, and a cloud image.
@@ -6,9 +6,13 @@
 //	bugs        configs/campaigns/register.yaml with each planted bug, until a trial fails. That one is shrunk.
 //	endurance   The same file without a bug. Meanwhile, the memory and the descriptors of all processes are counted.
 //	            The medians of the second and of the last quarter of the run are compared.
+//	explore     configs/campaigns/shipper.yaml with its planted bug. For each seed, the time until a trial fails,
+//	            without the boot: by "campaign explore", and by blind plans with the same faults, which are stopped
+//	            after ten times as long. Then the repaired program is explored.
+//	crashes     The crash states of configs/campaigns/sqlite.yaml with synchronous=OFF, and as many with EXTRA.
 //
-// The time between two trials is from the verdict of one until the next begins its load. Only rate needs a quiet
-// machine. The other two take half an hour.
+// The time between two trials is from the verdict of one until the next begins its load. Rate and explore need
+// a quiet machine. Bugs, endurance and explore take half an hour each.
 package main
 
 import (
@@ -19,6 +23,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -33,11 +38,13 @@ func main() { os.Exit(result.Main(name, run)) }
 
 var parts = map[string]func(*bench, context.Context) error{
 	"rate": (*bench).rate, "bugs": (*bench).bugs, "endurance": (*bench).endurance,
+	"explore": (*bench).explore, "crashes": (*bench).crashes,
 }
 
 type options struct {
 	parts                  []string
 	boots, rewinds, trials int
+	seeds, states          int
 	quick, cloud, json     bool
 	top, guestDir, scratch string
 }
@@ -45,18 +52,21 @@ type options struct {
 func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(complaints)
-	chosen := fs.String("parts", "rate", "what to measure: a `list` of rate, bugs and endurance")
+	chosen := fs.String("parts", "rate", "what to measure: a `list` of rate, bugs, endurance, explore and crashes")
 	fs.BoolVar(&o.quick, "quick", false, "run few trials: shows that the experiment works, but measures little")
 	fs.BoolVar(&o.cloud, "cloud", true, "rate: also use the cloud image")
 	fs.IntVar(&o.boots, "n", 2, "rate: number of boots of each system")
 	fs.IntVar(&o.rewinds, "rewinds", 10, "rate: number of rewinds after each boot")
 	fs.IntVar(&o.trials, "trials", 1000, "endurance: number of trials")
+	fs.IntVar(&o.seeds, "seeds", 5, "explore: number of seeds")
+	fs.IntVar(&o.states, "states", 30, "crashes: number of states")
 	fs.StringVar(&o.top, "top", ".", "`directory` of the source tree")
 	fs.StringVar(&o.guestDir, "guest-dir", "build/guest", "`directory` with the guests' images")
 	fs.StringVar(&o.scratch, "dir", os.TempDir(), "`directory` for all files")
 	o.json, err = result.ParseFlags(fs, args, func() error {
 		if o.quick {
 			o.cloud, o.boots, o.rewinds, o.trials = false, 1, 1, leastTrials
+			o.seeds, o.states = 1, 10
 		}
 		o.parts = strings.Split(*chosen, ",")
 		for _, part := range o.parts {
@@ -64,8 +74,8 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 				return fmt.Errorf("-parts: there is no part %q", part)
 			}
 		}
-		if o.boots < 1 || o.rewinds < 1 || o.trials < leastTrials {
-			return fmt.Errorf("-n and -rewinds must be at least 1, and -trials at least %d", leastTrials)
+		if min(o.boots, o.rewinds, o.seeds, o.states) < 1 || o.trials < leastTrials {
+			return fmt.Errorf("-n, -rewinds, -seeds and -states must be at least 1, and -trials at least %d", leastTrials)
 		}
 		return nil
 	})
@@ -95,6 +105,18 @@ func (b *bench) add(part, of, quantity string, values ...float64) {
 
 func (b *bench) want(goals ...result.Goal) { b.doc.Goals = append(b.doc.Goals, goals...) }
 
+// images returns the RAM disks of the chosen parts.
+func (b *bench) images() []quick.Image {
+	images := []quick.Image{quick.Register()}
+	if slices.Contains(b.parts, "explore") {
+		images = append(images, quick.Shipper())
+	}
+	if slices.Contains(b.parts, "crashes") {
+		images = append(images, quick.SQLite())
+	}
+	return images
+}
+
 // out returns the directory for the results of a campaign.
 func (b *bench) out(campaign string) string { return filepath.Join(b.lab.Dir, campaign+".results") }
 
@@ -110,7 +132,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		return err
 	}
 	defer func() { err = errors.Join(err, b.lab.End()) }()
-	if b.samples, err = quick.Stage(ctx, b.top, b.guestDir, filepath.Dir(b.lab.Dir), quick.Register()); err != nil {
+	if b.samples, err = quick.Stage(ctx, b.top, b.guestDir, filepath.Dir(b.lab.Dir), b.images()...); err != nil {
 		return err
 	}
 	for _, part := range b.parts {

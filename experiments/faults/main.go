@@ -65,7 +65,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	doc, err := labrun.Begin[row](ctx, name, guestDir, debianEtcd, debianSQLite, "mke2fs", "cpio")
+	doc, err := labrun.Begin[row](ctx, name, guestDir, debianEtcd, quick.DebianSQLite, "mke2fs", "cpio")
 	if err != nil {
 		return err
 	}

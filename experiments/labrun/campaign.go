@@ -19,8 +19,15 @@ const trialFailed, trialInconclusive = 20, 21
 // does not pass is no error.
 func (l *Lab) Campaign(
 	ctx context.Context, progress io.Writer, file, out string, flags ...string,
+) (printed.Campaign, error) {
+	return l.Search(ctx, progress, "run", file, out, flags...)
+}
+
+// Search is Campaign with another command, such as explore.
+func (l *Lab) Search(
+	ctx context.Context, progress io.Writer, verb, file, out string, flags ...string,
 ) (c printed.Campaign, err error) {
-	args := append([]string{"campaign", "run", file, "--out", out, "-o", "json"}, flags...)
+	args := append([]string{"campaign", verb, file, "--out", out, "-o", "json"}, flags...)
 	err = l.command(ctx, progress, &c, args...)
 	if f, ran := errors.AsType[*Failed](err); !ran || f.Status != trialFailed && f.Status != trialInconclusive {
 		return c, err

@@ -28,8 +28,19 @@ type Plan struct {
 // Trial is a line of a campaign's trials.jsonl.
 type Trial struct {
 	Begun      time.Time `json:"begun"`
+	RewindUS   uint64    `json:"rewind_us"`
+	ConnectUS  uint64    `json:"connect_us"`
 	DurationUS uint64    `json:"duration_us"`
+	Verdict    string    `json:"verdict"`
 }
+
+// Rewound returns when the rewind for the trial has begun.
+func (t Trial) Rewound() time.Time {
+	return t.Begun.Add(-time.Duration(t.RewindUS+t.ConnectUS) * time.Microsecond)
+}
+
+// Ended returns when the trial has had its verdict.
+func (t Trial) Ended() time.Time { return t.Begun.Add(time.Duration(t.DurationUS) * time.Microsecond) }
 
 // Shrunk is printed by "campaign shrink".
 type Shrunk struct {

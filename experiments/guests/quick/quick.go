@@ -37,11 +37,6 @@ type Program struct {
 	Name, Package string
 }
 
-// Register returns the image with the replicated register.
-func Register() Image {
-	return Image{Name: "register", Programs: []Program{{Name: "register", Package: "fermata/experiments/faults/register"}}}
-}
-
 // Guest returns the keys of a specification that make a guest boot the image, which Build has written to dir. They are
 // the content of a YAML mapping in flow style. The guest needs a network lan with a gateway.
 func (im Image) Guest(dir string) string {
