@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"fermata/protocol/api"
+	"fermata/protocol/injection"
 )
 
 // diskIO runs a command of qemu-io as a request of the guest busy.
@@ -86,6 +87,7 @@ func TestPowerCut_LosesWhatAWatchHasSeen(t *testing.T) {
 	watch := r.inject("disk-watch guests=busy for=1h")
 	r.diskIO("write 0 4k")
 	first := r.cut("tear=prefix")
+	r.isRefused("lose-writes guests=busy writes=1", "keep-writes")
 	r.faults(first)
 	r.awaitBoots(2)
 	r.diskIO("write 0 4k")
@@ -98,8 +100,23 @@ func TestPowerCut_LosesWhatAWatchHasSeen(t *testing.T) {
 	if got := r.inject("lose-writes guests=busy writes=2"); !strings.Contains(fmt.Sprint(got.GetDetails()), "(8192 ") {
 		t.Errorf("%v, want the second write lost", got)
 	}
+	r.isRefused("lose-writes guests=busy writes=3", "it has no write 3")
 	r.faults(second)
 	r.awaitBoots(3)
+
+	write := func(n int) {
+		for range n {
+			r.diskIO("write 0 1k")
+		}
+	}
+	write(16)
+	if torn := r.end(r.cut("tear=writes")); torn.GetLostWrites() == 0 || torn.GetLostWrites() == 16 {
+		t.Errorf("%v, want some of 16 writes lost", torn)
+	}
+	write(injection.MaxWrites + 1)
+	if many := r.end(r.cut("keep-writes=true")); len(many.GetFailures()) != 1 || len(many.GetUnflushed()) > 0 {
+		t.Errorf("%v, want a failure instead of so many writes", many.GetFailures())
+	}
 
 	logs, err := filepath.Glob(filepath.Join(r.machine("busy").Config.Dir, "*-log"))
 	r.must(err)

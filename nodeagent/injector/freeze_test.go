@@ -73,10 +73,15 @@ func TestFreeze_SaysIfTheGuestHasRun(t *testing.T) {
 
 	watch = r.inject("disk-watch guests=busy for=1h")
 	freeze := r.freeze()
+	r.isRefused("disk-stall guests=busy for=1h", "it is frozen")
 	if r.now(freeze); !r.frozen("busy") || len(r.end(freeze).GetFailures()) > 0 {
 		t.Errorf("%v, want a freeze that nothing has disturbed", r.now(freeze))
 	}
 	r.faults(watch)
+
+	round := r.prepare(&api.PrepareRoundRequest{Mode: api.CaptureMode_CAPTURE_MODE_LIVE})
+	r.isRefused("freeze guests=busy for=1h", "a checkpoint of it is being taken")
+	r.complete(round)
 
 	freeze = r.inject("freeze guests=busy for=2s")
 	r.endAgent(syscall.SIGKILL)

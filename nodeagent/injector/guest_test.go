@@ -276,6 +276,16 @@ func TestGuestFaults_OutliveTheAgent(t *testing.T) {
 			r.t.Errorf("the next agent lists %v", listed)
 		}
 	})
+	r.step("hits on the wire", func(r *rig) {
+		twice := r.inject("duplicate guests=idle to=busy one-way=true for=1h")
+		r.send(1)
+		r.end(twice)
+		r.endAgent(syscall.SIGKILL)
+		r.startAgent()
+		if hits := r.now(twice).GetGuestHits(); hits["busy"] != 1 || hits["idle"] != 1 {
+			r.t.Errorf("the next agent has the hits %v, want one for each end", hits)
+		}
+	})
 	r.step("the next agent carries on", func(r *rig) {
 		pause, slow := r.inject("pause guests=idle for=1h"), r.inject("slow guests=busy for=1h speed=20%")
 		before := r.faults()

@@ -149,6 +149,11 @@ func TestPowerCut_SaysWhatSentriesHaveSpared(t *testing.T) {
 		r.wantDoubt(line)
 	}
 
+	f := r.inject("power-cut guests=busy for=3s")
+	r.await("the power to fail", func() bool { return r.now(f).GetHits() == 1 || !r.now(f).GetActive() })
+	r.leaveToSentry(f)
+	r.wantDoubt("a boot without a watch")
+
 	r.diskIO("write 0 4k")
 	r.leaveToSentry(r.inject("power-cut guests=busy for=3s after=2999ms"))
 	r.flush()

@@ -298,6 +298,21 @@ func (r *rig) complete(round *api.Round) (image *api.NodeImage) {
 // inject begins a fault that is described like "pause guests=busy for=1h".
 func (r *rig) inject(line string) *api.FaultState {
 	r.t.Helper()
+	state, err := r.try(line)
+	r.must(err)
+	return state
+}
+
+// isRefused checks that a fault cannot begin, for a reason with these words.
+func (r *rig) isRefused(line, why string) {
+	r.t.Helper()
+	if _, err := r.try(line); err == nil || !strings.Contains(err.Error(), why) {
+		r.t.Errorf("%s: %v, want %q", line, err, why)
+	}
+}
+
+func (r *rig) try(line string) (*api.FaultState, error) {
+	r.t.Helper()
 	words := strings.Fields(line)
 	f := &api.Fault{Kind: words[0], Seed: 1}
 	for _, pair := range words[1:] {
@@ -306,11 +321,13 @@ func (r *rig) inject(line string) *api.FaultState {
 	}
 	r.injected++
 	id := fmt.Sprint("f", r.injected)
-	state, err := r.node.BeginFault(r.t.Context(), &api.BeginFaultRequest{
+	req := &api.BeginFaultRequest{
 		Fence: r.fence, Cluster: r.cluster, Epoch: r.since, Id: id, Fault: f, Whole: &api.Injection{Id: id},
-	})
-	r.must(err)
-	return state
+	}
+	for i, g := range r.guests {
+		req.Cards = append(req.Cards, &api.GuestCard{Guest: g.Name, Network: "lan", Mac: []byte{2, 0, 0, 0, 0, byte(i + 1)}})
+	}
+	return r.node.BeginFault(r.t.Context(), req)
 }
 
 // faults ends the given faults, and returns all.
