@@ -15,7 +15,8 @@
 //   - Costs: Do starts read an image only once, and checkpoints store only what is new?
 //   - Cut: Is each datagram sent before the cut found exactly once at its receiver, and none sent after it,
 //     even with a late node?
-//   - WireFaults: Do guests see exactly what each fault on the wire promises, and nothing after it?
+//   - FaultTable: Do guests see exactly what each injected fault promises, and does a bystander see nothing?
+//   - HeldFrames: Do frames that a fault keeps arrive once, also after a rollback?
 //   - Outside: Does a receiver outside get each datagram once with hold-until-durable, and some twice with
 //     allow?
 //   - Lab_NAT: Does a guest of a lab reach a mirror, also after restarts, but neither the host nor the lab?

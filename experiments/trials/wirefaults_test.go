@@ -22,10 +22,10 @@ type wireFault struct {
 	Hits  uint64 `json:"hits"`
 }
 
-// TestLong_WireFaults_AreWhatGuestsSee injects faults into the datagrams for g3, which come from its own node and
-// from another. The canaries must notice exactly what the fault promises, and nothing after its end. It takes about 1
-// minute.
-func TestLong_WireFaults_AreWhatGuestsSee(t *testing.T) {
+// TestLong_HeldFrames_OutlastACheckpoint holds the datagrams for g3, which come from its own node and from another,
+// and takes a checkpoint meanwhile. g3 must get each once: when the fault ends, and again after a rollback.
+// TestLong_FaultTable has the other faults. It takes about 1 minute.
+func TestLong_HeldFrames_OutlastACheckpoint(t *testing.T) {
 	r := newRig(t, 2)
 	r.app.Count, r.app.Work = 3, guests.RunCanary
 	r.app.Canary = guests.Canary{Rate: 50, SizeBytes: 64, Length: time.Hour, Every: 100 * time.Millisecond}
@@ -34,61 +34,29 @@ func TestLong_WireFaults_AreWhatGuestsSee(t *testing.T) {
 	r.must(nil, "cluster", "start", r.cluster)
 	r.sending()
 
-	r.strikeDatagrams("delay --delay 2s --jitter 10ms")
-	r.awaitCanary("a gap", func(s guests.CanaryStatus) bool { return s.Gap >= 1 })
-	r.clearWire()
-	r.awaitDamage(damage{})
-
-	r.strikeDatagrams("hold")
+	r.holdDatagrams()
 	r.awaitSilence()
-	held := r.wireFaults("list")[1].Hits
+	held := r.wireFaults("list")[0].Hits
 	cp := r.checkpoint()
-	if f := r.wireFaults("list")[1]; f.State != "active" || held == 0 || cp.FramesRecorded < held {
+	if f := r.wireFaults("list")[0]; f.State != "active" || held == 0 || cp.FramesRecorded < held {
 		t.Errorf("%+v after %+v, want a hold that is still active, and its first %d frames recorded", f, cp, held)
 	}
 	r.clearWire()
-	r.awaitDamage(damage{})
-
-	var want damage
-	for _, step := range []struct {
-		fault  string
-		counts []*uint64
-	}{
-		{"drop --skip 3", []*uint64{&want.missing}},
-		{"duplicate --probability 50%", []*uint64{&want.doubled}},
-		{"reorder --delay 10m", []*uint64{&want.reordered}},
-		{"corrupt", []*uint64{&want.corrupt, &want.missing}},
-	} {
-		r.strikeDatagrams(step.fault + " --count 5")
-		for _, count := range step.counts {
-			*count += 2 * 5
-		}
-		r.awaitDamage(want)
-	}
-	r.clearWire()
-
-	var partition wireFault
-	r.must(&partition, "inject", r.cluster, "partition", "--guests", "g1,g2", "--to", "g3", "--one-way",
-		"--port", "7700", "--for", "1500ms", "--wait", "-o", "json")
-	if want.missing += partition.Hits; partition.Hits == 0 {
-		t.Error("the partition has hit nothing")
-	}
-	r.awaitDamage(want)
+	r.awaitNoDamage()
 
 	// The rollback ends this fault, and delivers the datagrams that the hold kept at the checkpoint.
-	r.strikeDatagrams("hold")
+	r.holdDatagrams()
 	r.must(nil, "rollback", r.cluster, "--from", cp.ID)
-	r.awaitDamage(damage{})
+	r.awaitNoDamage()
 	if left := r.wireFaults("list"); len(left) != 0 {
 		t.Errorf("faults after the rollback: %+v", left)
 	}
 }
 
-// strikeDatagrams injects a fault, with its flags, into the datagrams for g3.
-func (r *rig) strikeDatagrams(fault string) {
+// holdDatagrams keeps the datagrams for g3 waiting.
+func (r *rig) holdDatagrams() {
 	r.Helper()
-	r.must(nil, strings.Fields(
-		"inject "+r.cluster+" "+fault+" --to g3 --one-way --protocol udp --port 7700 --for 10m")...)
+	r.must(nil, strings.Fields("inject "+r.cluster+" hold --to g3 --one-way --protocol udp --port 7700 --for 10m")...)
 }
 
 // wireFaults runs `fermata inject list` or `fermata inject clear`.
@@ -129,12 +97,12 @@ func (r *rig) awaitCanary(what string, is func(guests.CanaryStatus) bool) {
 	}
 }
 
-// awaitDamage waits until g3 has noticed exactly this damage, and has received further datagrams without more.
-func (r *rig) awaitDamage(want damage) {
+// awaitNoDamage waits until g3 misses no datagram, and has received further ones without damage.
+func (r *rig) awaitNoDamage() {
 	r.Helper()
 	var first *guests.CanaryStatus
-	r.awaitCanary("the damage that the faults promise", func(s guests.CanaryStatus) bool {
-		if damageOf(s) != want {
+	r.awaitCanary("all datagrams, once and in order", func(s guests.CanaryStatus) bool {
+		if damageOf(s) != (damage{}) {
 			first = nil
 			return false
 		}
