@@ -4,7 +4,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/bits"
+	"os"
+	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -308,5 +311,16 @@ func TestGuestFaults_OutliveTheAgent(t *testing.T) {
 			}
 		}
 		r.faults(pause, slow)
+	})
+	r.step("the data plane dies", func(r *rig) {
+		drop := r.inject("drop for=1h")
+		text, err := os.ReadFile(filepath.Join(r.dir, "state", "data-plane.pid"))
+		r.must(err)
+		pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
+		r.must(err)
+		r.must(syscall.Kill(pid, syscall.SIGKILL))
+		if r.awaitEnd(drop); len(r.now(drop).GetFailures()) != 1 {
+			r.t.Errorf("%v, want a failure", r.now(drop))
+		}
 	})
 }
