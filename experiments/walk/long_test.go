@@ -2,6 +2,7 @@ package main
 
 import (
 	"strconv"
+	"strings"
 	"testing"
 
 	"fermata/experiments/walk/internal/model"
@@ -57,5 +58,28 @@ func TestLong_RepeatedWork(t *testing.T) {
 			{ $f checkpoint w; sleep 1; $f rollback w; } >&2; echo '{"clusters": [{"name": "w", "final": true}]}'`},
 	} {
 		t.Run(l.step, func(t *testing.T) { l.wantFound(t, o) })
+	}
+}
+
+// TestLong_WalkCampaigns favours the steps that are rare because they are slow. It takes about 6 minutes.
+func TestLong_WalkCampaigns(t *testing.T) {
+	needInstallation(t)
+	args := strings.Fields("-seed 31 -seeds 3 -steps 25 -parallel 3 -keep-going -slow 2 " +
+		"-favour campaign-run,campaign-explore,campaign-crashes,campaign-clean,inject-freeze,lose-writes")
+	if err := run(t.Context(), args, t.Output(), t.Output()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestLong_WrongCampaigns changes what campaigns do, which the walk must notice. It takes about 1 minute.
+func TestLong_WrongCampaigns(t *testing.T) {
+	o := prepared(t)
+	for name, l := range map[string]lie{
+		"verdict": {model.WrongVerdict, "campaign-run", "campaign", `sed -i 's/test ! -e/test -e/' $3; exec $f "$@"`},
+		"budget": {model.Leak, "campaign-explore", "campaign",
+			`[ $2 = clean ] || sed -i 's/checkpoints: ./checkpoints: 9/' $3; exec $f "$@"`},
+		"clean": {model.Leak, "campaign-explore", "campaign", `[ $2 = clean ] || exec $f "$@"; rm -r $4`},
+	} {
+		t.Run(name, func(t *testing.T) { l.wantFound(t, o) })
 	}
 }

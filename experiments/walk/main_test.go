@@ -97,7 +97,10 @@ func TestWalk_FindsWhatIsWrong(t *testing.T) {
 }
 
 func TestParse(t *testing.T) {
-	for _, line := range []string{"-steps 0", "-accel xen", "-without nothing", "-without checkpoint", "-fermata /nope"} {
+	for _, line := range []string{
+		"-steps 0", "-accel xen", "-without nothing", "-without checkpoint",
+		"-fermata /nope", "-favour nothing",
+	} {
 		if _, _, err := parse(strings.Fields(line), io.Discard); err == nil {
 			t.Errorf("%s was accepted", line)
 		}

@@ -40,7 +40,8 @@ func startCampaign(mode campaign.Mode) func(*act) error {
 			Doomed: a.oneIn(2), Budget: 1 + a.rand.IntN(2),
 		}}
 		c.Checkpoint = a.recent(slices.DeleteFunc(a.stable(), func(source model.Checkpoint) bool {
-			return slices.ContainsFunc(a.guests, func(g string) bool { return slices.Contains(a.model.Stamps(source.ID, g), 0) })
+			mayBoot := func(g string) bool { return slices.Contains(a.model.Stamps(source.ID, g), 0) }
+			return slices.ContainsFunc(a.guests, mayBoot)
 		}))
 		if c.Checkpoint == "" || mode == campaign.Crashes && len(a.Settings.Disks) == 0 {
 			return errSkipped
@@ -150,8 +151,8 @@ func (a *act) conclude(c *started) error {
 	}
 	c.kept, c.concluded = idsOf(checkpoints), true
 	label, most := c.Keeps(trials)
-	states := slices.DeleteFunc(checkpoints, func(k *api.Checkpoint) bool { return !strings.Contains(k.GetLabel(), label) })
-	if len(states) > most {
+	isOther := func(k *api.Checkpoint) bool { return !strings.Contains(k.GetLabel(), label) }
+	if states := slices.DeleteFunc(checkpoints, isOther); len(states) > most {
 		return model.Leak.Found("fermata %s has kept %v, but may keep only %d", c.line, idsOf(states), most)
 	}
 	if len(c.kept) > 0 {
