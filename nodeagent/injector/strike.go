@@ -17,8 +17,8 @@ import (
 	"fermata/vmm/process"
 )
 
-// guestKind is a kind of fault that strikes guests one by one. Only plan and begin are required. All functions but plan,
-// and the count of a freeze, are called with the guest's turn.
+// guestKind is a kind of fault that strikes guests one by one. Only plan and begin are required. All functions but plan
+// and the count of a freeze are called with the guest's turn.
 type guestKind struct {
 	// plan refuses the strike, or fills in its Undo, Claims and State. It changes nothing else.
 	plan func(context.Context, *strike) error
