@@ -2,6 +2,7 @@ package campaign
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -48,14 +49,15 @@ func TestRun_ALoadThatFailsAfterAFaultMustWorkWithout(t *testing.T) {
 func TestRun_ResultsBelongToTheirFiles(t *testing.T) {
 	r := newRig(t)
 	write := func(name, text string) { must(t, os.WriteFile(filepath.Join(r.dir, name), []byte(text), 0o700)) }
-	names := []string{"vmlinuz", "audit", "data.txt"}
+	names := []string{"vmlinuz", "audit", "data.txt", "t/check", "lib/deep/rules"}
+	must(t, errors.Join(os.Mkdir(filepath.Join(r.dir, "t"), 0o700), os.MkdirAll(filepath.Join(r.dir, "lib/deep"), 0o700)))
 	for _, name := range names {
 		write(name, "#!/bin/sh\n")
 	}
 	file := r.file(`spec: {name: s, guests: [{name: a, memory: 16MiB, kernel: vmlinuz}]}
 ready: [{expect: ^guest}]
-depends: "*.txt"
-checks: [{host: ./audit >>log}]
+depends: ["*.txt", lib]
+checks: [{host: ./audit >>log}, {host: cd t && ./check}]
 plans: [{name: x}]`)
 	r.run(0, file)
 	for _, name := range names {
@@ -79,8 +81,9 @@ func TestExplore_WithoutANewStateIsNoPass(t *testing.T) {
 	const rest = "draw: {plans: 2, from: [{kind: reset, guests: a}]}\nchecks: [{host: 'true'}]"
 	r.want(exitInconclusive, "explore", "--out", r.out, r.file(boots+
 		"explore: {patterns: tpyo}\n"+rest))
-	r.want(exitInconclusive, "explore", "--out", r.out+"2", r.file(boots+
-		"probes: {fixed: {host: echo a}}\nexplore: {patterns: ^guest, probes: fixed}\n"+rest))
+	const fixed = "probes: {fixed: {host: echo a}}\nexplore: {probes: fixed}\n"
+	r.want(exitInconclusive, "explore", "--out", r.out+"2", r.file(boots+fixed+rest))
+	r.want(exitInconclusive, "explore", "--out", r.out+"3", r.file("checkpoint: "+r.sim(1)[0]+"\n"+fixed+rest))
 }
 
 // The fake node has no disks, so each instant has one state.
@@ -178,6 +181,7 @@ func TestSearches_RefuseByName(t *testing.T) {
 	for _, tc := range [][3]string{
 		{"explore", threeInOrder + "load: [{name: client, host: x}]", `load "client" runs on the host`},
 		{"explore", threeInOrder + "load: [{in: stage, type: x}]", "cannot follow a probe"},
+		{"explore", "checkpoint: sim@1\nload: [{run: x, check: true, overdue: fail}]\nplans: [{}]", "never overdue"},
 		{"explore", boots + resetOfB, `needs "explore"`},
 		{"crashes", boots + resetOfB, "need a plan with a power-cut"},
 		{"crashes", threeInOrder + cut, `cannot be combined with "torn"`},

@@ -34,7 +34,7 @@ injects the faults of a plan, heals, and checks. Its file is YAML:
   control: true        # first run the load and the checks without faults
   strict: true         # commands end at their first error, as with "set -e"
   may-end: g2          # guests that may crash, reboot or power off
-  depends: [lib/*.py]  # further files to which the results belong
+  depends: [lib/*.py]  # further files or directories that results belong to
   explore: {patterns: ['now (\w+)']}  # see "fermata campaign explore --help"
   seed: 1
   repeat: 1            # trials of each plan
@@ -111,15 +111,17 @@ is as for "fermata campaign run", with this key:
     checkpoints: 32  # at a time; the most used state makes room
     depth: 8         # trials on one path
 
-Two states are the same if each pattern has last matched the same in each guest,
-and the probes agree. Only the groups of a pattern count, so leave numbers out
-of them. "plans" of "draw" is the number of trials, and "duration" the least
-time of each. Listed plans are ignored.
+A signature has what each pattern has last matched in each guest, and what the
+probes find. Only the groups of a pattern count, so leave numbers out of them. A
+state is new if no trial has made the same change from one signature to another.
+"plans" of "draw" is the number of trials, and "duration" the least time of
+each. Listed plans are ignored.
 
 The load precedes the faults, and goes on from one state to the next. It must
 "run" in guests, which need setsid, or "type" there; a load on the host is
-refused. Its timeout limits only its launch. When it succeeds, it is begun
-again; after a failure or a boot, in the next trial.
+refused. When it succeeds, it is begun again; after a failure or a boot, in the
+next trial. A trial waits only for an "expect" that is a check, so the load is
+also run once without faults, to see that it works.
 
 The search ends at the first failure. Its path is a plan with a "phase" for each
 trial on it, which "confirm", "fermata campaign repeat" and "shrink" run from

@@ -239,6 +239,7 @@ func (in *instant) check(ctx context.Context, writes []int) (outcome.Trial, erro
 	if err != nil {
 		return t, err
 	}
+	t.Shown = slices.Compact(slices.Sorted(slices.Values(append(t.Shown, in.cut.Shown...))))
 	if t.Verdict == outcome.Pass {
 		t.Crash.Checkpoint = ""
 	}

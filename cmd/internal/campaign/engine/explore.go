@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/results"
@@ -46,6 +48,10 @@ func (e *Engine) Explore(ctx context.Context) error {
 	if err := e.Prepare(ctx); err != nil {
 		return err
 	}
+	l := e.lane()
+	if err := e.signFirst(ctx, l); err != nil {
+		return err
+	}
 	first := &explored{tried: map[string]int{}}
 	first.Step = &outcome.Step{Checkpoint: e.Results.State.Checkpoint, Signature: e.Results.State.Signature}
 	x := &exploration{Engine: e, states: map[int]*explored{0: first}}
@@ -54,7 +60,6 @@ func (e *Engine) Explore(ctx context.Context) error {
 		return err
 	}
 	e.Observer.Doing("exploring from " + e.Results.State.Checkpoint)
-	l := e.lane()
 	for x.failed == nil && x.steps < e.File.Draw.Plans {
 		if err := x.step(ctx, l); err != nil {
 			return resumable(err)
@@ -67,6 +72,22 @@ func (e *Engine) Explore(ctx context.Context) error {
 	}
 	e.Results.State.Finished = true
 	return e.Results.Save()
+}
+
+// signFirst finds the signature of a checkpoint that the campaign has not taken itself. Its consoles are empty.
+func (e *Engine) signFirst(ctx context.Context, l *lane) (err error) {
+	state := &e.Results.State
+	if last, _ := e.Results.Last(); last > 0 || e.File.HasSpec() || len(e.File.Explore.Probes) == 0 {
+		return nil
+	}
+	dir := filepath.Join(e.Results.Path, "trials", "0")
+	if err := errors.Join(os.MkdirAll(dir, 0o700), l.start(ctx, state.Checkpoint)); err != nil {
+		return err
+	}
+	if state.Signature, err = trial.Sign(ctx, l.Stage, dir); err != nil {
+		return attempt("find the state of "+state.Checkpoint, err)
+	}
+	return errors.Join(os.RemoveAll(dir), e.Results.Save())
 }
 
 // recall goes through the stored trials, and deletes the checkpoints that an interrupted one has left.

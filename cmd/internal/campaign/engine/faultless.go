@@ -46,9 +46,6 @@ func (e *Engine) try(
 ) (outcome.Trial, error) {
 	o.Faultless = e.faultless.known()
 	t, err := l.runAs(ctx, way, checkpoint, o)
-	if err == nil && len(o.Plan.Faults) == 0 {
-		e.faultless.learn(t)
-	}
 	if err != nil || len(t.Unproven) == 0 {
 		return t, err
 	}
@@ -72,7 +69,7 @@ func (e *Engine) tryLoad(ctx context.Context, l *lane, o trial.Order, t outcome.
 	if !slices.ContainsFunc(t.Unproven, func(name string) bool { _, tried := known[name]; return !tried }) {
 		return nil
 	}
-	e.Observer.Doing("running the load without faults, because it has failed with them")
+	e.Observer.Doing("running the load without faults, to see that it works")
 	o.Plan.Faults, o.Keep = nil, false
 	longest := time.Duration(t.DurationUS)*time.Microsecond + loadSlack
 	alone, err := l.runAs(ctx, trial.LoadAlone(longest), e.Results.State.Checkpoint, o)

@@ -55,13 +55,20 @@ func OfCheckpoint(c *api.Checkpoint) Marks {
 func OfScripts(ctx context.Context, f *scenario.File) Marks {
 	files := dependencies(f)
 	for _, command := range f.HostCommands() {
+		dirs, last := []string{f.Dir}, "" // the command may have entered each of them
 		for word := range strings.FieldsFuncSeq(command, func(r rune) bool { return strings.ContainsRune(separators, r) }) {
-			if word = strings.TrimPrefix(word, "$PWD/"); !filepath.IsAbs(word) {
-				word = filepath.Join(f.Dir, word)
+			for _, dir := range dirs {
+				path := strings.TrimPrefix(word, "$PWD/")
+				if !filepath.IsAbs(path) {
+					path = filepath.Join(dir, path)
+				}
+				if info, err := os.Stat(path); last == "cd" && err == nil && info.IsDir() && !slices.Contains(dirs, path) {
+					dirs = append(dirs, path)
+				} else if isProgram(path) {
+					files = append(files, path)
+				}
 			}
-			if isProgram(word) {
-				files = append(files, word)
-			}
+			last = word
 		}
 	}
 	return mark(ctx, nil, files)
@@ -73,8 +80,30 @@ func dependencies(f *scenario.File) (files []string) {
 			pattern = filepath.Join(globEscaper.Replace(f.Dir), pattern)
 		}
 		found, _ := filepath.Glob(pattern) // the file has only valid patterns
-		if files = append(files, found...); len(found) == 0 {
+		if len(found) == 0 {
 			files = append(files, pattern) // so that it is reported as unreadable
+		}
+		for _, path := range found {
+			files = append(files, filesIn(path)...)
+		}
+	}
+	return files
+}
+
+// filesIn returns the files below a directory, apart from the results of campaigns. Any other path stands for itself.
+func filesIn(path string) (files []string) {
+	entries, err := os.ReadDir(path)
+	if err != nil {
+		return []string{path}
+	}
+	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "trials.jsonl" }) {
+		return nil
+	}
+	for _, e := range entries {
+		if below := filepath.Join(path, e.Name()); e.IsDir() {
+			files = append(files, filesIn(below)...)
+		} else {
+			files = append(files, below)
 		}
 	}
 	return files

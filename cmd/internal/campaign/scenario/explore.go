@@ -69,6 +69,8 @@ func (f *File) checkCarried(r *reader) {
 			r.problem(s.Line, `load %q runs on the host, so no checkpoint has it; let it "run" in a guest`, s.Name)
 		case slices.ContainsFunc(s.In.Names, func(name string) bool { _, is := f.Probes[name]; return is }):
 			r.problem(s.Line, `load %q cannot follow a probe from one phase to the next; name its guests`, s.Name)
+		case s.Run != "" && s.OverdueFails:
+			r.problem(s.Line, `load %q may run through all phases, so it is never overdue; make it a check`, s.Name)
 		case f.EndsWithLoad:
 			r.problem(s.Line, `load %q goes on through all phases, so "duration" must be a time`, s.Name)
 		}

@@ -21,7 +21,11 @@ type carried struct {
 	repeating, asking, looking context.Context // they end in this order
 	hush, stop                 context.CancelFunc
 	giveUp                     context.CancelCauseFunc
-	commands, consoles         sync.WaitGroup
+	launches                   sync.WaitGroup // of the steps with "at"
+	commands, checks, others   sync.WaitGroup // of all steps; the last two use consoles
+
+	settling context.Context // ends when the checks have only their timeouts left
+	hurry    context.CancelFunc
 }
 
 var errSilent = errors.New("the guest does not say what has become of it")
@@ -30,6 +34,7 @@ var errSilent = errors.New("the guest does not say what has become of it")
 func (c *course) carryLoad(ctx context.Context) *carried {
 	load := &carried{visit: c.visit}
 	load.looking, load.stop = context.WithCancel(ctx)
+	load.settling, load.hurry = context.WithCancel(load.looking)
 	load.asking, load.giveUp = context.WithCancelCause(load.looking)
 	if load.repeating, load.hush = context.WithCancel(load.asking); c.order.Plan.Phased {
 		load.start()
@@ -48,7 +53,16 @@ func (c *carried) quiet() {
 func (c *carried) end() {
 	c.quiet()
 	c.stop()
-	c.consoles.Wait()
+	c.checks.Wait()
+	c.others.Wait()
+}
+
+// settle is end after the last phase. It waits for the answers that are checks.
+func (c *carried) settle() {
+	c.quiet()
+	c.hurry()
+	c.checks.Wait()
+	c.end()
 }
 
 // start follows the steps of the load that can go on by themselves. It returns when those without "at" are at work.
@@ -62,23 +76,24 @@ func (c *carried) start() {
 		if err != nil {
 			r := unknown("%v", err)
 			r.begun = time.Now()
-			c.recordLoad(s, r)
+			c.recordLoad(s, r, verdict.Load{})
 		}
 		for _, guest := range guests {
 			key := fmt.Sprint(index+1, " ", guest)
-			group, ctx, work := &c.consoles, c.looking, carrier(typedLoad{c, s, guest, key})
+			group, ctx, work := &c.others, c.looking, carrier(typedLoad{c, s, guest, key})
 			if s.Run != "" {
 				group, ctx, work = &c.commands, c.asking, detachedLoad{c, s, guest, index + 1}
+			} else if s.Check {
+				group = &c.checks
 			}
-			delay, ready := s.At, func() {}
+			delay, launches := s.At, &c.launches
 			if _, goesOn := c.typing(key); goesOn || delay == 0 {
-				launched.Add(1)
-				delay, ready = 0, launched.Done
+				delay, launches = 0, &launched
 			}
+			launches.Add(1)
 			group.Go(func() {
-				if delay == 0 || wait.For(c.repeating, delay) == nil {
-					c.carry(ctx, s, guest, work, ready)
-				}
+				_ = wait.For(ctx, delay) // the launch fails if ctx has ended
+				c.carry(ctx, s, guest, work, launches.Done)
 			})
 		}
 	}
@@ -105,7 +120,7 @@ func (c *carried) carry(ctx context.Context, s scenario.Step, guest string, work
 	} else {
 		r = work.await(ctx)
 	}
-	judged := r.passed() || s.Forbid != nil
+	pending, judged := r.halted && (s.Run != "" || s.Expect != nil), r.passed() || s.Forbid != nil
 	for r.passed() && wait.For(c.repeating, firstPause) == nil && ctx.Err() == nil {
 		if r = work.launch(ctx); r.passed() {
 			r = work.await(ctx)
@@ -117,7 +132,7 @@ func (c *carried) carry(ctx context.Context, s scenario.Step, guest string, work
 		r, s.Check = result{verdict: outcome.Pass, ran: true}, s.Check && judged
 	}
 	r.guest, r.begun, r.took = guest, at, time.Since(at)
-	c.recordLoad(s, r)
+	c.recordLoad(s, r, verdict.Load{Pending: pending})
 }
 
 // boot is the time until a fault takes a guest's memory.

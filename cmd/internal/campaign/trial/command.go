@@ -110,19 +110,25 @@ func (v *visit) runScript(ctx context.Context, s scenario.Step, guest, script st
 	return r
 }
 
-// runOnHost runs the command of a step with sh. Its process group ends with it. stdout may be nil.
-func (v *visit) runOnHost(ctx context.Context, s scenario.Step, stdout io.Writer) result {
-	output := &tail{limit: tailBytes}
-	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", v.script(s.Host))
-	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = v.File.Dir, output, output, drainTime
-	if stdout != nil {
-		cmd.Stdout = stdout
-	}
+// shell returns a command for the host, in a process group of its own.
+func (v *visit) shell(ctx context.Context, script string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", script)
+	cmd.Dir, cmd.SysProcAttr = v.File.Dir, &syscall.SysProcAttr{Setpgid: true}
 	cmd.Env = slices.Concat(os.Environ(), v.Env, []string{"PWD=" + cmd.Dir, "FERMATA_TRIAL_DIR=" + v.dir})
 	for name, value := range v.vars {
 		cmd.Env = append(cmd.Env, name+"="+value)
 	}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	return cmd
+}
+
+// runOnHost runs the command of a step with sh. Its process group ends with it. stdout may be nil.
+func (v *visit) runOnHost(ctx context.Context, s scenario.Step, stdout io.Writer) result {
+	output := &tail{limit: tailBytes}
+	cmd := v.shell(ctx, v.script(s.Host))
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = output, output, drainTime
+	if stdout != nil {
+		cmd.Stdout = stdout
+	}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	err := cmd.Run()
 	if cmd.Process != nil {

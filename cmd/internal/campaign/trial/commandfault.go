@@ -3,10 +3,12 @@ package trial
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"fermata/cmd/internal/campaign/scenario"
 	"fermata/cmd/internal/campaign/verdict"
+	"fermata/protocol/text"
 )
 
 func (s *strike) isCommand() bool { return s.Fault.GetKind() == scenario.CommandKind }
@@ -18,7 +20,13 @@ func (v *visit) command(ctx context.Context, s *strike) {
 	ctx, cancel := context.WithTimeout(ctx, step.Timeout)
 	defer cancel()
 	s.report.GuestHits = map[string]uint64{}
-	_, undone := s.Command.Undo()
+	undo, undone := s.Command.Undo()
+	if undo.Host != "" {
+		if err := v.guard(undo); err != nil {
+			s.fail(fmt.Errorf(`prepare "undo": %w`, err))
+			return
+		}
+	}
 	for i, r := range each(places, func(place string) result { return v.attempt(ctx, step, place) }) {
 		if undone && (r.ran || r.output != "") {
 			s.undo = append(s.undo, places[i])
@@ -31,6 +39,20 @@ func (v *visit) command(ctx context.Context, s *strike) {
 	}
 	s.begun, s.report.Injected = time.Now(), true
 	s.facts.Hits, s.facts.GuestHits = s.report.Hits, s.report.GuestHits
+}
+
+// guard starts a process that does a step on the host if this one dies during the visit, because no rewind reaches the
+// host. It learns that from the end of its input.
+func (v *visit) guard(undo scenario.Step) error {
+	cmd := v.shell(v.life, "trap '' HUP; read -r _ || exec /bin/sh -c "+text.Command(v.script(undo.Host)))
+	if _, err := cmd.StdinPipe(); err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	v.ended.Go(func() { _ = cmd.Wait() }) // the end of the visit kills it
+	return nil
 }
 
 // undoCommand undoes a command where that has not succeeded yet.

@@ -58,6 +58,7 @@ func (l *lines) Write(p []byte) (int, error) {
 // node passes on the output at once only then. Steps read the node's log instead, in which each byte has a position.
 type console struct {
 	read atomic.Uint64 // a position that the log has reached
+	from atomic.Uint64 // where steps that type nothing begin to look
 	turn chan struct{} // holds a value while somebody uses conn
 	conn *attach.Conn  // nil: not attached yet
 }
@@ -200,10 +201,30 @@ func (v *visit) followLog(
 	return trimmed || later, err
 }
 
+// hideSoFar lets steps see only what the consoles show from now on, as a rewind does.
+func (v *visit) hideSoFar(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, callTime)
+	defer cancel()
+	together(v.Guests, func(guest string) {
+		c := v.consoleOf(guest)
+		end, _, err := v.readLog(ctx, guest, c.from.Load(), false, io.Discard)
+		if c.from.Store(end); err != nil {
+			v.lose(oneLine(fmt.Sprintf("the console of %s cannot be read: %v", guest, err)))
+		}
+	})
+}
+
+// showAll undoes hideSoFar.
+func (v *visit) showAll() {
+	for _, guest := range v.Guests {
+		v.consoleOf(guest).from.Store(0)
+	}
+}
+
 // useConsole does a step with Type, Expect or Forbid in one guest.
 func (v *visit) useConsole(ctx context.Context, s scenario.Step, guest string) result {
 	if s.Type == "" {
-		return v.scan(ctx, s, guest, 0, nil, nil)
+		return v.scan(ctx, s, guest, v.consoleOf(guest).from.Load(), nil, nil)
 	}
 	answer := &watch{pattern: s.Expect, guests: []string{guest}, found: make(chan sighting, 1)}
 	if s.Expect != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fermata/cmd/internal/campaign/outcome"
+	"fermata/cmd/internal/campaign/scenario"
 	"fermata/protocol/api"
 	"fermata/protocol/injection"
 	"fermata/protocol/wait"
@@ -27,9 +28,9 @@ func instantDir(root string, instant int) string {
 	return filepath.Join(root, "trials", "instant-"+decimal(instant))
 }
 
-// UntilCut returns the way to run a plan until its only power cut, which becomes the instant with a number. The trial
-// has no checks. If it passes, at is filled in, the guest stays down and the others paused. In any case, the caller
-// must clear the faults.
+// UntilCut returns the way to run a plan until its only power cut, which becomes the instant with a number. Its only
+// checks are those that forbid a line. If it passes, at is filled in, the guest stays down and the others paused. In
+// any case, the caller must clear the faults.
 func UntilCut(number int, at *Instant) Way {
 	return func(ctx context.Context, s Stage, o Order) (outcome.Trial, error) {
 		return conduct(ctx, s, o, func(c *course) error {
@@ -57,6 +58,8 @@ func UntilCut(number int, at *Instant) Way {
 			c.forbidInLoad(ctx)
 			c.facts.ChecksFollow = true // those of the load have been cut short
 			c.facts.Checks = slices.DeleteFunc(c.facts.Checks, func(c outcome.Check) bool { return c.Verdict != outcome.Fail })
+			// The consoles of the states will begin empty.
+			c.check(ctx, slices.DeleteFunc(slices.Clone(c.File.Checks), func(s scenario.Step) bool { return !s.OnlyForbids() }))
 			return c.saveInstant(ctx, instantDir(o.Root, number))
 		})
 	}
@@ -144,7 +147,7 @@ func InState(state outcome.CrashState, faults []outcome.Fault) Way {
 			c.begin(nil, true)
 			c.heal(ctx)
 			c.writeTimeline()
-			c.check(ctx)
+			c.check(ctx, c.File.Checks)
 			return nil
 		})
 		t.Crash = &state

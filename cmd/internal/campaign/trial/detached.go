@@ -20,17 +20,17 @@ const (
 	launchScript = `command -v setsid >/dev/null || { echo "it needs setsid"; exit 126; }
 [ -O "$dir" ] && [ -e "$dir/seen" ] && rm -r "$dir"
 if mkdir -m 700 "$dir" 2>/dev/null; then
-	setsid sh -c 'echo $$ >"$2/pid"; ("${SHELL:-sh}" -c "$1"; echo $? >"$2/new") 2>&1 | tail -c 4096 >"$2/out"
-		mv "$2/new" "$2/status"' sh "$job" "$dir" </dev/null >/dev/null 2>&1 &
+	setsid sh -c 'echo $$ >"$2/pid"; ("${SHELL:-sh}" -c "$1"; echo $? >"$2/new"; mv "$2/new" "$2/status") 2>&1 |
+		tail -c 4096 >"$2/out"' sh "$job" "$dir" </dev/null >/dev/null 2>&1 &
 	until [ -s "$dir/pid" ]; do sleep 0.01; done
 fi
 [ -O "$dir" ] || { echo "it needs $dir"; exit 126; }`
-	// lookScript prints atWork, or ends like the command has.
-	lookScript = `if grep -qs '^State:.[^ZX]' "/proc/$(cat "$dir/pid")/status" && ! [ -e "$dir/status" ]; then
-	echo ` + atWork + `; exit
-fi
+	// lookScript prints atWork, or ends like the command has. The output is missing while a child keeps it open.
+	lookScript = `alive() { grep -qs '^State:.[^ZX]' "/proc/$(cat "$dir/pid")/status"; }
+if alive && ! [ -e "$dir/status" ]; then echo ` + atWork + `; exit; fi
 : >"$dir/seen"
 [ -e "$dir/status" ] || { echo "it was killed"; exit 137; }
+! alive || sleep 0.3
 cat "$dir/out"; read -r status <"$dir/status"; exit "$status"`
 	atWork = "fermata-load-is-at-work"
 )

@@ -17,6 +17,7 @@ import (
 	"fermata/cmd/internal/pcapng"
 	"fermata/cmd/internal/remote"
 	"fermata/protocol/api"
+	"fermata/protocol/fault"
 	"fermata/protocol/text"
 )
 
@@ -80,6 +81,9 @@ func (v *visit) trace(ctx context.Context, network string, to io.Writer) error {
 	}
 	switch {
 	case ctx.Err() == nil && !errors.Is(err, io.EOF):
+		if fault.ClassOf(err) == fault.Unavailable { // nothing else tells of a data plane that was replaced after its death
+			v.lose(oneLine(fmt.Sprintf("network %s may have lost frames, because its capture has ended: %v", network, err)))
+		}
 		return err
 	case w.Lost() > 0:
 		return fmt.Errorf("it lacks %d frames", w.Lost())

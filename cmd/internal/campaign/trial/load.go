@@ -11,52 +11,57 @@ import (
 	"fermata/protocol/wait"
 )
 
-// endless is the end of a load that nobody can see end.
-const endless = 1000 * time.Hour
-
 // load runs the steps of the load. In a plan with phases, it leaves out those that are carried.
 func (v *visit) load(ctx context.Context, begun time.Time, phased bool) {
-	finite := slices.DeleteFunc(slices.Clone(v.File.Load), func(s scenario.Step) bool {
-		return s.OnlyForbids() || phased && s.GoesOn()
-	})
-	together(finite, func(s scenario.Step) {
-		if wait.For(ctx, time.Until(begun.Add(s.At))) == nil {
-			for _, r := range v.do(ctx, s, v.attempt) {
-				v.recordLoad(s, r)
-			}
+	together(v.File.Load, func(s scenario.Step) {
+		if !phased || !s.GoesOn() {
+			v.loadStep(ctx, begun, s)
 		}
 	})
 }
 
-// LoadAlone returns the way to run only the load, until it ends or longest is over. Of its trials, only Loads count.
-func LoadAlone(longest time.Duration) Way {
-	return func(ctx context.Context, s Stage, o Order) (outcome.Trial, error) {
-		return conduct(ctx, s, o, func(c *course) error {
-			_, begun := c.open(ctx, nil)
-			working, halt := context.WithCancel(ctx) // at a deadline, steps would be overdue
-			defer halt()
-			defer time.AfterFunc(longest, halt).Stop()
-			background := c.carryLoad(working)
-			if c.load(working, begun, o.Plan.Phased); o.Plan.Phased {
-				<-working.Done()
-			}
-			background.end()
-			return nil
-		})
+func (v *visit) loadStep(ctx context.Context, begun time.Time, s scenario.Step) {
+	if s.OnlyForbids() || wait.For(ctx, time.Until(begun.Add(s.At))) != nil {
+		return
+	}
+	for _, r := range v.do(ctx, s, v.attempt) {
+		v.recordLoad(s, r, verdict.Load{Endless: s.Type != "" && s.Expect == nil && r.passed()})
 	}
 }
 
-// recordLoad is record for a load. Faults may well make it fail, but it must have been at work.
-func (v *visit) recordLoad(s scenario.Step, r result) {
+// LoadAlone returns the way to run only the load. A step that expects no answer is halted after longest. Of its trials,
+// only Loads count. They are empty if Fermata has had a mishap.
+func LoadAlone(longest time.Duration) Way {
+	return func(ctx context.Context, s Stage, o Order) (outcome.Trial, error) {
+		var facts *verdict.Facts
+		t, err := conduct(ctx, s, o, func(c *course) error {
+			_, begun := c.open(ctx, nil)
+			together(c.File.Load, func(s scenario.Step) {
+				ctx, halt := context.WithCancel(ctx) // at a deadline, the step would be overdue
+				defer halt()
+				if s.Expect == nil {
+					defer time.AfterFunc(s.At+longest, halt).Stop()
+				}
+				c.loadStep(ctx, begun, s)
+			})
+			facts = &c.facts
+			return nil
+		})
+		if err != nil || len(facts.Lost) > 0 {
+			t.Loads = nil
+		}
+		return t, err
+	}
+}
+
+// recordLoad is record for a load, and completes l. Faults may well make it fail, but it must have been at work.
+func (v *visit) recordLoad(s scenario.Step, r result, l verdict.Load) {
 	v.record(outcome.LoadEvent, s, r)
-	l := verdict.Load{Name: s.Name, Guest: r.guest, From: v.since(r.begun), Ran: r.ran}
+	l.Name, l.Guest, l.From, l.Ran = s.Name, r.guest, v.since(r.begun), r.ran
 	l.To = l.From + r.took
 	// A command may be meant to run until its time is up. A console that has not answered has not.
 	if !r.passed() && !r.halted && (!r.late || s.Expect != nil) {
 		l.Failure = verdict.WithLastLine(r.reason, r.output)
-	}
-	if s.Type != "" && s.Expect == nil && r.passed() {
-		l.To = endless
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()

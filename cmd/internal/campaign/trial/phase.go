@@ -159,10 +159,10 @@ func (v *visit) heal(ctx context.Context) bool {
 	return true
 }
 
-func (v *visit) check(ctx context.Context) {
-	for i := 0; i < len(v.File.Checks) && ctx.Err() == nil; i++ {
-		for _, r := range v.do(ctx, v.File.Checks[i], v.attempt) {
-			v.record(outcome.CheckEvent, v.File.Checks[i], r)
+func (v *visit) check(ctx context.Context, checks []scenario.Step) {
+	for i := 0; i < len(checks) && ctx.Err() == nil; i++ {
+		for _, r := range v.do(ctx, checks[i], v.attempt) {
+			v.record(outcome.CheckEvent, checks[i], r)
 		}
 	}
 }

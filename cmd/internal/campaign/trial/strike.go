@@ -40,7 +40,8 @@ func newStrike(f scenario.Fault) *strike {
 	s := &strike{report: outcome.Fault{Kind: f.Get("kind"), Text: f.String(), Settings: f}}
 	var err error
 	s.Strike, err = f.Strike()
-	s.facts = verdict.Fault{Text: s.report.Text, Triggered: s.When != nil, Lingers: s.Lasts() == 0 || s.boots()}
+	s.facts = verdict.Fault{Text: s.report.Text, Triggered: s.When != nil, Boots: s.boots()}
+	s.facts.Lingers = s.Lasts() == 0 || s.boots()
 	s.fail(err)
 	return s
 }
@@ -247,19 +248,15 @@ func (v *visit) count(s *strike, all []*api.Injection) {
 
 // watchDisks lets the power cuts among strikes lose what is written from now on.
 func (v *visit) watchDisks(ctx context.Context, strikes []*strike) {
-	var guests []string
-	unwatched := map[string]error{}
-	for _, s := range strikes {
-		switch s.Fault.GetKind() {
-		case injection.DiskWatch: // the plan says when
-			return
-		case injection.PowerCut:
-			if s.Guests != nil { // or it is refused
-				guests = append(guests, s.Guests.Candidates(v.Guests)...)
-			}
-		}
+	struckBy := func(kind, guest string) bool {
+		return slices.ContainsFunc(strikes, func(s *strike) bool {
+			return s.Fault.GetKind() == kind && s.Guests != nil && slices.Contains(s.Guests.Candidates(v.Guests), guest)
+		})
 	}
-	guests = slices.Compact(slices.Sorted(slices.Values(guests)))
+	guests := slices.DeleteFunc(slices.Clone(v.Guests), func(guest string) bool { // the plan may have its own watch
+		return !struckBy(injection.PowerCut, guest) || struckBy(injection.DiskWatch, guest)
+	})
+	unwatched := map[string]error{}
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
 	for i, err := range each(guests, func(guest string) (err error) {

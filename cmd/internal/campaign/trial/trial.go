@@ -120,7 +120,10 @@ func (c *course) phase(ctx context.Context, faults []scenario.Fault) (*carried, 
 	if c.order.Plan.Phased {
 		begun = time.Now() // the times of a phase count from when its load is at work
 	}
-	c.disturb(ctx, begun, strikes, func() { c.load(ctx, begun, c.order.Plan.Phased) })
+	c.disturb(ctx, begun, strikes, func() {
+		c.load(ctx, begun, c.order.Plan.Phased)
+		load.launches.Wait()
+	})
 	if c.stuck = c.clear(ctx, strikes); c.stuck != nil {
 		c.doubt(oneLine("the faults could not be cleared: " + c.stuck.Error()))
 		load.end()
@@ -139,6 +142,9 @@ func (c *course) open(ctx context.Context, faults []scenario.Fault) (strikes []*
 	for _, f := range faults {
 		strikes = append(strikes, newStrike(f))
 	}
+	if c.phases > 0 {
+		c.hideSoFar(ctx)
+	}
 	c.connect(ctx, strikes)
 	c.strikes, c.phases = append(c.strikes, strikes...), c.phases+1
 	return strikes, c.begin(strikes, c.phases == 1)
@@ -146,10 +152,11 @@ func (c *course) open(ctx context.Context, faults []scenario.Fault) (strikes []*
 
 // finish ends the load and checks the guests.
 func (c *course) finish(ctx context.Context, load *carried) {
-	load.end()
+	load.settle()
+	c.showAll()
 	c.forbidInLoad(ctx)
 	c.writeTimeline()
-	c.check(ctx)
+	c.check(ctx, c.File.Checks)
 }
 
 func (v *visit) hasFailed() bool {
@@ -163,7 +170,9 @@ func (c *course) judge(ctx context.Context) outcome.Trial {
 	c.accountForGuests(ctx)
 	shown := c.sometimes(ctx)
 	begun, timeline := c.events()
+	c.mu.Lock() // a capture may still report a loss
 	o, facts := c.order, c.facts
+	c.mu.Unlock()
 	t := outcome.Trial{
 		Number: o.Number, Plan: o.Plan.Number, Name: o.Plan.Name, Seed: o.Plan.Seed, Cluster: c.Cluster,
 		Begun: begun.UTC(), ConnectUS: micros(begun.Sub(c.arrived)), DurationUS: micros(time.Since(begun)),

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -84,15 +85,6 @@ func TestPhases_ComeInOrder(t *testing.T) {
 	byTime := func(a, b outcome.Event) int { return cmp.Compare(a.AtUS, b.AtUS) }
 	if len(got.Timeline) != 6 || !slices.IsSortedFunc(got.Timeline, byTime) || got.Timeline[5].Verdict != pass {
 		t.Errorf("timeline %+v", got.Timeline)
-	}
-}
-
-func TestPhases_BeginWhenTheLoadIsAtWork(t *testing.T) {
-	const pause = "{kind: pause, guests: a, for: 1ms, phase: 1}"
-	newWorld(t).want(open, "it has not begun: no login", passes+"load: [{in: a, run: work, timeout: 50ms}]", pause)
-	got := newWorld(t).want(pass, "", passes+"load: [{in: a, type: say working}]", pause)
-	if first := got.Timeline[0]; first.Kind != outcome.LoadEvent {
-		t.Errorf("timeline %+v, want the load first", got.Timeline)
 	}
 }
 
@@ -201,30 +193,47 @@ func TestPowerCut_HasItsDisksWatchedFromTheStart(t *testing.T) {
 		"{kind: power-cut, guests: a, at: 1ms, for: 1ms}")
 }
 
-func TestPhases_CarryTheLoad(t *testing.T) {
-	server, guests := operatortest.WithGuests(t)
-	w := worldOf(t, server)
-	w.dir = guests.Dir
-	w.want(pass, "", `
-load:
-  - {in: a, run: 'echo >>~/starts; sleep 600', check: true}
-  - {in: b, type: say begun, expect: ended}
-heal: [{host: test -e a/starts && echo >>heals}]
-checks: [{host: 'test $(cat a/starts heals | wc -l) = 3'}]
-`, "{kind: flip, guests: a}", "{kind: flip, guests: b, phase: 2}")
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if n := strings.Count(w.logs["b"], "say begun"); n != 1 {
-		t.Errorf("the load was typed %d times", n)
+func TestPowerCut_IsWatchedUnlessThePlanWatchesItsGuest(t *testing.T) {
+	w := newWorld(t)
+	w.want(pass, "", passes, "{kind: disk-watch, guests: a, for: 1ms}", "{kind: power-cut, guests: 'a,b', for: 1ms}")
+	if first := w.injected[0].GetFault(); len(w.injected) != 3 || first.GetKind() != "disk-watch" || first.Guests[0] != "b" {
+		t.Errorf("injected %v, want one further watch, for b", w.injected)
 	}
 }
 
-func TestPhases_NoticeABrokenLoadHoweverShortTheyAre(t *testing.T) {
-	server, guests := operatortest.WithGuests(t)
-	w := worldOf(t, server)
-	w.dir = guests.Dir
-	w.want(open, "exit status 3", passes+"load: [{in: a, run: exit 3}]\nheal: [{host: test -e a/fermata-load-*/status}]",
-		"{kind: flip, guests: a, phase: 1}")
+func TestUntilCut_LooksForForbiddenLines(t *testing.T) {
+	w := newWorld(t)
+	s := w.stage("load: [{in: a, type: say DATA LOST, expect: LOST}]\nchecks: [{host: 'false'}, {forbid: 'a: DATA'}]\n" +
+		"plans: [{faults: [{kind: power-cut, guests: a, when: 'a: DATA', for: 1s}]}]")
+	got, err := trial.UntilCut(1, &trial.Instant{})(t.Context(), s, w.order(s))
+	if err != nil || got.Verdict != fail || !strings.Contains(got.Reason, "DATA LOST") {
+		t.Errorf("%s: %s, %v", got.Verdict, got.Reason, err)
+	}
+}
+
+func TestLostDataPlane_OverridesAFailedCheck(t *testing.T) {
+	w := newWorld(t)
+	w.planeDies = true
+	w.want(open, "network lan may have lost frames",
+		fails+"load: [{host: 'until test -s $FERMATA_TRIAL_DIR/lan.pcapng; do sleep 0.01; done'}]")
+}
+
+// The test runs itself, and the fault kills that process.
+func TestHostFault_IsUndoneAfterTheCampaignHasDied(t *testing.T) {
+	if dir := os.Getenv("UNDO_DIR"); dir != "" {
+		newWorld(t).want(pass, "", passes, "{host: kill -9 $PPID, undo: touch $UNDO_DIR/undone, for: 1h}")
+		return
+	}
+	dir := t.TempDir()
+	victim := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+	victim.Env = append(os.Environ(), "UNDO_DIR="+dir, "TMPDIR="+dir, "GOTMPDIR="+dir)
+	if err := victim.Run(); err == nil || !strings.Contains(err.Error(), "killed") {
+		t.Fatalf("%v, want that the fault kills the process", err)
+	}
+	waittest.Until(t, time.Minute, "the fault is undone", func() bool {
+		_, err := os.Stat(filepath.Join(dir, "undone"))
+		return err == nil
+	})
 }
 
 func TestEvidence(t *testing.T) {

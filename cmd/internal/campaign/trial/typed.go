@@ -2,6 +2,7 @@ package trial
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,6 +10,8 @@ import (
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
+	"fermata/cmd/internal/campaign/verdict"
+	"fermata/protocol/wait"
 )
 
 // typedLoad is a line at a console. It is typed again only when its answer has come.
@@ -37,7 +40,17 @@ func (l typedLoad) await(ctx context.Context) result {
 		<-ctx.Done()
 		return cutShort("")
 	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(l.settling, func() {
+		if l.step.Check && wait.For(ctx, l.step.Timeout) == nil {
+			cancel(errSilent)
+		}
+	})()
 	r := l.scan(ctx, l.step, l.guest, t.from, t.echo, nil)
+	if r.verdict == outcome.Inconclusive && errors.Is(context.Cause(ctx), errSilent) {
+		return overdue(l.step, "the console has not shown "+verdict.Quote(l.step.Expect.String()), r.output)
+	}
 	if ctx.Err() != nil && r.verdict == outcome.Inconclusive { // the node may not have passed on the last lines yet
 		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTime)
 		defer cancel()

@@ -40,6 +40,9 @@ type world struct {
 	op   api.OperatorClient
 	deaf bool // faults cannot be cleared
 
+	faultless map[string]string // for the order
+	planeDies bool
+
 	mu       sync.Mutex
 	logs     map[string]string // guarded by mu, like all below
 	trimmed  int               // bytes that the logs have lost
@@ -85,7 +88,11 @@ func (w *world) stage(text string) trial.Stage {
 func (w *world) start(ctx context.Context, text string, faults ...string) (outcome.Trial, error) {
 	w.t.Helper()
 	s := w.stage(text + "\nplans: [{seed: 42, faults: [" + strings.Join(faults, ", ") + "]}]")
-	return trial.Run(ctx, s, trial.Order{Number: 7, Plan: s.File.Plan(1, s.Guests), Root: w.dir, Keep: true})
+	return trial.Run(ctx, s, w.order(s))
+}
+
+func (w *world) order(s trial.Stage) trial.Order {
+	return trial.Order{Number: 7, Plan: s.File.Plan(1, s.Guests), Root: w.dir, Keep: true, Faultless: w.faultless}
 }
 
 // want runs a trial that must have a verdict, for a reason that contains a text.
@@ -163,6 +170,9 @@ func (w *world) Attach(stream attach.Stream) error {
 }
 
 func (w *world) Trace(_ *api.TraceRequest, stream grpc.ServerStreamingServer[api.TraceChunk]) error {
+	if w.planeDies {
+		return fault.New(fault.Unavailable, "the data plane has ended")
+	}
 	<-stream.Context().Done()
 	return nil
 }
@@ -196,4 +206,10 @@ func (w *world) ClearInjections(context.Context, *api.ClearInjectionsRequest) (*
 func (w *world) has(name string) bool {
 	_, err := os.Stat(filepath.Join(w.dir, name))
 	return err == nil
+}
+
+func (w *world) ListInjections(context.Context, *api.ListInjectionsRequest) (*api.Injections, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return &api.Injections{Injections: slices.Clone(w.injected)}, nil
 }

@@ -38,6 +38,9 @@ type Load struct {
 	From, To    time.Duration
 	Ran         bool   // at least in part
 	Failure     string // empty if it has succeeded, or was still at work when its time was up
+
+	Pending bool // nobody has waited for its result, so it may yet turn out to be broken
+	Endless bool // nobody can see it end: To is only when it was typed
 }
 
 // Fault is a fault of the plan.
@@ -48,6 +51,7 @@ type Fault struct {
 
 	Triggered bool // a console has shown its pattern, so somebody was at work
 	Lingers   bool // a load that comes after its end still meets its effect
+	Boots     bool // its targets lose their memory, and what is typed while they boot
 
 	Targets   []string
 	Hits      uint64
@@ -65,9 +69,10 @@ func Of(f Facts) (outcome.Verdict, string) {
 		return v, reason
 	}
 	for _, l := range f.doubtedLoads() {
+		const neverSeen = "it was never seen at work: "
 		switch failure, tried := f.Faultless[l.Name]; {
 		case !tried:
-			return outcome.Inconclusive, Describe("load", l.Name, l.Guest, "it was never seen at work: "+l.Failure)
+			return outcome.Inconclusive, Describe("load", l.Name, l.Guest, strings.TrimSuffix(neverSeen+l.Failure, ": "))
 		case failure != "":
 			return outcome.Inconclusive, Describe("load", l.Name, l.Guest, "it fails without faults, too: "+failure)
 		}
@@ -88,12 +93,12 @@ func Unproven(f Facts) (names []string) {
 	return names
 }
 
-// doubtedLoads returns those that have failed, and were not seen at work before the first fault. That fault may be the
-// cause, or they may be broken.
+// doubtedLoads returns those that are pending, and those that have failed and were not seen at work before the first
+// fault. That fault may be the cause, or they may be broken.
 func (f Facts) doubtedLoads() []Load {
 	return slices.DeleteFunc(slices.Clone(f.Loads), func(l Load) bool {
 		if l.Failure == "" || len(f.Faults) == 0 {
-			return l.Failure == ""
+			return l.Failure == "" && !l.Pending
 		}
 		first := slices.MinFunc(f.Faults, func(a, b Fault) int { return cmp.Compare(a.From, b.From) })
 		begun := first.From >= l.From+startup || first.Triggered && first.From >= l.From
@@ -177,13 +182,24 @@ func (f Facts) brokenLoad() string {
 // idleFault finds a fault that has struck while no load was at work.
 func (f Facts) idleFault() string {
 	for _, fault := range f.Faults {
-		meets := func(l Load) bool { return fault.From <= l.To && (l.From <= fault.To || fault.Lingers) }
+		meets := func(l Load) bool { return f.lastsUntil(l, fault.From) && (l.From <= fault.To || fault.Lingers) }
 		if f.HasLoad && !fault.Triggered && !slices.ContainsFunc(f.Loads, meets) {
 			return Describe("fault", fault.Text, "",
 				`no load was at work meanwhile; aim it with "when", or add "wait" to a load that goes on in the background`)
 		}
 	}
 	return ""
+}
+
+// lastsUntil reports whether a load has not ended before a time. An endless one ends when its guest boots.
+func (f Facts) lastsUntil(l Load, at time.Duration) bool {
+	if !l.Endless {
+		return at <= l.To
+	}
+	return !slices.ContainsFunc(f.Faults, func(fault Fault) bool {
+		unheard := fault.From <= l.From && l.From < fault.To+startup
+		return fault.Boots && slices.Contains(fault.Targets, l.Guest) && (unheard || l.From < fault.From && fault.From < at)
+	})
 }
 
 func (f Facts) openCheck() string {

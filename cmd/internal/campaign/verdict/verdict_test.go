@@ -44,6 +44,10 @@ func TestOf(t *testing.T) {
 	alone := func(failure string) func(facts) {
 		return func(f facts) { f.Faultless = map[string]string{"write": failure} }
 	}
+	pending := func(f facts) { f.Loads[0].Pending = true }
+	typed := func(f facts) { f.Loads[0].Guest, f.Loads[0].To, f.Loads[0].Endless = "a", 11, true }
+	boots := func(f facts) { f.Faults[0].Boots, f.Faults[0].Lingers = true, true }
+	again := func(f facts) { f.Faults = append(f.Faults, verdict.Fault{Text: "later", From: 40, To: 45, Hits: 1}) }
 	type change = func(facts)
 	for name, tc := range map[string]struct {
 		changes []change
@@ -70,6 +74,13 @@ func TestOf(t *testing.T) {
 		"a load after earlier faults":   {[]change{breaks, noFaults, disturbed, alone("")}, pass, ""},
 		"which may be broken":           {[]change{breaks, seconds, breaks, disturbed, triggered}, open, "never seen"},
 		"a broken load, a failed check": {[]change{breaks, fails}, fail, "audit"},
+
+		"a load without a result": {[]change{pending}, open, "never seen at work"},
+		"that works alone":        {[]change{pending, alone("")}, pass, ""},
+		"a typed load":            {[]change{typed, again}, pass, ""},
+		"that a boot ends":        {[]change{typed, boots}, pass, ""},
+		"before another fault":    {[]change{typed, boots, again}, open, `"later": no load was at work`},
+		"typed during a boot":     {[]change{typed, boots, early}, open, "no load was at work"},
 
 		"a fault after the load":       {[]change{late}, open, "no load was at work"},
 		"a reset after the load":       {[]change{late, lingers}, open, "no load was at work"},
