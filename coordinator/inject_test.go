@@ -231,7 +231,7 @@ func TestInject_NamesNodesThatLetFramesEvade(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := cleared.GetInjections()[0]
-		if said := got.GetFailures(); row.evaded != (len(said) == 1 && strings.Contains(said[0], "node n3")) {
+		if said := got.GetShortfalls(); row.evaded != (len(said) == 1 && strings.Contains(said[0], "node n3")) {
 			t.Errorf("%v, want a failure that names n3: %t", got, row.evaded)
 		}
 	}

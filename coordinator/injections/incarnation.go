@@ -128,6 +128,7 @@ func (l layout) merge(whole *api.Injection, parts []*api.FaultState) *api.Inject
 		sum.Active, sum.Hits = sum.Active || p.GetActive(), sum.Hits+p.GetHits()
 		sum.Details = append(sum.Details, p.GetDetails()...)
 		sum.Failures = append(sum.Failures, p.GetFailures()...)
+		sum.Shortfalls = append(sum.Shortfalls, p.GetShortfalls()...)
 		sum.LostWrites, sum.Unflushed = sum.LostWrites+p.GetLostWrites(), append(sum.Unflushed, p.GetUnflushed()...)
 		for guest, hits := range p.GetGuestHits() {
 			if sum.GuestHits == nil {

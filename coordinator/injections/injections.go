@@ -97,7 +97,7 @@ func (in *Injector) begin(ctx context.Context, whole *api.Injection, dryRun bool
 		}
 	}
 	if why := inc.evasion(whole.GetFault()); why != "" { // the nodes keep whole, so an upgrade does not hide this
-		whole.Details, whole.Failures = []string{"failed: " + why}, []string{why}
+		whole.Details, whole.Failures, whole.Shortfalls = []string{"failed: " + why}, []string{why}, []string{why}
 	}
 	call := func(checkOnly bool) ([]*api.FaultState, error) {
 		begin := func(ctx context.Context, node string, c api.NodeClient) (*api.FaultState, error) {

@@ -9,14 +9,15 @@ import (
 )
 
 func TestMerge_SumsUpTheParts(t *testing.T) {
+	no := []string{"c: no"}
 	write := &api.DiskWrite{Guest: "a", Disk: "root", Bytes: 512}
 	parts := []*api.FaultState{
 		{Hits: 3, GuestHits: map[string]uint64{"a": 1, "b": 2}, LostWrites: 1, Unflushed: []*api.DiskWrite{write}},
-		{Hits: 4, GuestHits: map[string]uint64{"a": 4, "c": 0}, LostWrites: 2, Failures: []string{"c: no"}},
+		{Hits: 4, GuestHits: map[string]uint64{"a": 4, "c": 0}, LostWrites: 2, Failures: no, Shortfalls: no},
 	}
 	want := &api.Injection{
 		Hits: 7, GuestHits: map[string]uint64{"a": 5, "b": 2, "c": 0}, LostWrites: 3, Unflushed: []*api.DiskWrite{write},
-		Failures: []string{"c: no"},
+		Failures: no, Shortfalls: no,
 	}
 	if got := (layout{}).merge(&api.Injection{}, parts); !proto.Equal(got, want) {
 		t.Errorf("the sum is %v, want %v", got, want)

@@ -363,6 +363,9 @@ func (e *entry) publish() {
 		if s.Failure != "" {
 			fail(s.Name + ": " + s.Failure)
 		}
+		if s.Short {
+			state.Shortfalls = append(state.Shortfalls, s.Name+": "+s.Failure)
+		}
 	}
 	if why := e.failed.Load(); why != nil {
 		fail(*why)

@@ -38,7 +38,7 @@ func countFreeze(_ context.Context, s *strike) error {
 		return nil
 	}
 	if _, err := os.Stat(s.Seal); err != nil {
-		s.Failure = thawed
+		s.fallShort(thawed)
 	}
 	return nil
 }

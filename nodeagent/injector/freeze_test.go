@@ -64,7 +64,7 @@ func TestFreeze_SaysIfTheGuestHasRun(t *testing.T) {
 		thaw()
 		r.isFrozen()
 		during, after := r.now(freeze), r.end(freeze)
-		if len(during.GetFailures()) != 1 || !during.GetActive() || len(after.GetFailures()) != 1 {
+		if len(during.GetFailures()) != 1 || !during.GetActive() || len(after.GetShortfalls()) != 1 {
 			t.Errorf("after %s: %v, and then %v; want a failure in both", name, during, after)
 		}
 		r.faults(watch)

@@ -69,8 +69,8 @@ func cutPower(ctx context.Context, s *strike) error {
 				return err
 			}
 			if s.noteLoss(f.Disk, damage.Loss); damage.Incomplete {
-				s.Failure = "unflushed writes to disk " + f.Disk + " may have survived, because QEMU has flushed them " +
-					"or their log has ended with another fault"
+				s.fallShort("unflushed writes to disk " + f.Disk + " may have survived, because QEMU has flushed them " +
+					"or their log has ended with another fault")
 			}
 		}
 		if !tear.Keep {

@@ -61,7 +61,7 @@ func (r *rig) wantLoss(after string, writes uint64) {
 // wantDoubt cuts the power for a moment. That must say that it could not lose all that it should.
 func (r *rig) wantDoubt(after string) {
 	r.t.Helper()
-	if got := r.end(r.cut("")); !strings.Contains(strings.Join(got.GetFailures(), ""), "may have survived") {
+	if got := r.end(r.cut("")); !strings.Contains(strings.Join(got.GetShortfalls(), ""), "may have survived") {
 		r.t.Errorf("after %s: %v, want a failure", after, got)
 	}
 }

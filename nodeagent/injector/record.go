@@ -145,7 +145,7 @@ func (in *Injector) Load() *sentry.Haste {
 	for _, s := range slowed {
 		guestDirs = append(guestDirs, in.Host.Dir(s.entry.ledger.cluster.Name, s.Name))
 		if s.Seal != "" && s.entry.left() > 0 {
-			s.Failure = thawed
+			s.fallShort(thawed)
 		}
 		if err := sentry.Wake(s.QEMU); err != nil { // its sentry may have been killed, too
 			s.entry.log.Error("cannot continue a guest that was slowed down", "guest", s.Name, "error", err)

@@ -63,6 +63,7 @@ type strike struct {
 	Hits    uint64   `json:"hits,omitempty"`
 	Details []string `json:"details,omitempty"`
 	Failure string   `json:"failure,omitempty"` // what it has left undone for good
+	Short   bool     `json:"short,omitempty"`   // by that, it has only done less
 
 	LostWrites uint64  `json:"lost_writes,omitempty"`
 	Unflushed  []write `json:"unflushed,omitempty"`
@@ -294,3 +295,6 @@ func (s *strike) dismissEarlier(ctx context.Context) error {
 	})
 	return errors.Join(errs...)
 }
+
+// fallShort notes that the strike has done less than it should, but nothing else.
+func (s *strike) fallShort(why string) { s.Failure, s.Short = why, true }

@@ -5347,6 +5347,7 @@ type Injection struct {
 	Failures      []string          `protobuf:"bytes,12,rep,name=failures,proto3" json:"failures,omitempty"`                        // why it has not done all that it should, whatever its hits
 	LostWrites    uint64            `protobuf:"varint,13,opt,name=lost_writes,json=lostWrites,proto3" json:"lost_writes,omitempty"` // power-cut, lose-writes: unflushed writes that are lost, at least in part
 	Unflushed     []*DiskWrite      `protobuf:"bytes,14,rep,name=unflushed,proto3" json:"unflushed,omitempty"`                      // power-cut with keep_writes; those of one guest and disk are oldest first
+	Shortfalls    []string          `protobuf:"bytes,15,rep,name=shortfalls,proto3" json:"shortfalls,omitempty"`                    // those failures by which it has only done less, and nothing unasked
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5475,6 +5476,13 @@ func (x *Injection) GetLostWrites() uint64 {
 func (x *Injection) GetUnflushed() []*DiskWrite {
 	if x != nil {
 		return x.Unflushed
+	}
+	return nil
+}
+
+func (x *Injection) GetShortfalls() []string {
+	if x != nil {
+		return x.Shortfalls
 	}
 	return nil
 }
@@ -9420,6 +9428,7 @@ type FaultState struct {
 	Failures      []string          `protobuf:"bytes,7,rep,name=failures,proto3" json:"failures,omitempty"`
 	LostWrites    uint64            `protobuf:"varint,8,opt,name=lost_writes,json=lostWrites,proto3" json:"lost_writes,omitempty"`
 	Unflushed     []*DiskWrite      `protobuf:"bytes,9,rep,name=unflushed,proto3" json:"unflushed,omitempty"`
+	Shortfalls    []string          `protobuf:"bytes,10,rep,name=shortfalls,proto3" json:"shortfalls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9513,6 +9522,13 @@ func (x *FaultState) GetLostWrites() uint64 {
 func (x *FaultState) GetUnflushed() []*DiskWrite {
 	if x != nil {
 		return x.Unflushed
+	}
+	return nil
+}
+
+func (x *FaultState) GetShortfalls() []string {
+	if x != nil {
+		return x.Shortfalls
 	}
 	return nil
 }
@@ -13962,7 +13978,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x04iops\x18\x18 \x01(\x04R\x04iops\"*\n" +
 	"\x04Link\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
-	"\x02to\x18\x02 \x01(\tR\x02to\"\x8f\x04\n" +
+	"\x02to\x18\x02 \x01(\tR\x02to\"\xaf\x04\n" +
 	"\tInjection\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12'\n" +
@@ -13980,7 +13996,10 @@ const file_fermata_proto_rawDesc = "" +
 	"\bfailures\x18\f \x03(\tR\bfailures\x12\x1f\n" +
 	"\vlost_writes\x18\r \x01(\x04R\n" +
 	"lostWrites\x123\n" +
-	"\tunflushed\x18\x0e \x03(\v2\x15.fermata.v1.DiskWriteR\tunflushed\x1a<\n" +
+	"\tunflushed\x18\x0e \x03(\v2\x15.fermata.v1.DiskWriteR\tunflushed\x12\x1e\n" +
+	"\n" +
+	"shortfalls\x18\x0f \x03(\tR\n" +
+	"shortfalls\x1a<\n" +
 	"\x0eGuestHitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"n\n" +
@@ -14394,7 +14413,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\tGuestCard\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x10\n" +
-	"\x03mac\x18\x03 \x01(\fR\x03mac\"\x85\x03\n" +
+	"\x03mac\x18\x03 \x01(\fR\x03mac\"\xa5\x03\n" +
 	"\n" +
 	"FaultState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
@@ -14407,7 +14426,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\bfailures\x18\a \x03(\tR\bfailures\x12\x1f\n" +
 	"\vlost_writes\x18\b \x01(\x04R\n" +
 	"lostWrites\x123\n" +
-	"\tunflushed\x18\t \x03(\v2\x15.fermata.v1.DiskWriteR\tunflushed\x1a<\n" +
+	"\tunflushed\x18\t \x03(\v2\x15.fermata.v1.DiskWriteR\tunflushed\x12\x1e\n" +
+	"\n" +
+	"shortfalls\x18\n" +
+	" \x03(\tR\n" +
+	"shortfalls\x1a<\n" +
 	"\x0eGuestHitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"j\n" +

@@ -234,6 +234,7 @@ func (v *visit) count(s *strike, all []*api.Injection) {
 	r.Hits, r.GuestHits, r.Details, r.LostWrites = in.GetHits(), in.GetGuestHits(), in.GetDetails(), in.GetLostWrites()
 	s.facts.Hits, s.facts.GuestHits = r.Hits, r.GuestHits
 	s.facts.Unknown, s.facts.Failures = in.GetUnknown(), in.GetFailures()
+	s.facts.Harmless = len(in.GetShortfalls()) == len(in.GetFailures())
 	if links := in.GetLinks(); len(links) > 0 { // a shape may arrange guests that it does not cut off
 		s.facts.Targets = slices.DeleteFunc(slices.Clone(r.Guests), func(guest string) bool {
 			return !slices.ContainsFunc(links, func(l *api.Link) bool { return l.GetFrom() == guest || l.GetTo() == guest })

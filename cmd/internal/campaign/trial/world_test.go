@@ -31,8 +31,8 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // world is the coordinator of cluster demo. The consoles of its guests a and b echo what is typed, and answer the line
-// "say TEXT" with "GUEST: TEXT". A fault hits once, unless it has port 1. One with port 2 is refused. Each fault
-// leaves a file with the name of its kind in dir.
+// "say TEXT" with "GUEST: TEXT". A fault hits once, unless it has port 1. Inject has further ports for mishaps.
+// Each fault leaves a file with the name of its kind in dir.
 type world struct {
 	*operatortest.Server
 	t    *testing.T
@@ -189,6 +189,12 @@ func (w *world) Inject(_ context.Context, req *api.InjectRequest) (*api.Injectio
 		return in, nil
 	case f.GetPort() == 1:
 		in.Hits = 0
+	case f.GetPort() == 3:
+		in.Failures = []string{"half way"}
+	case f.GetPort() == 4:
+		in.Failures, in.Shortfalls = []string{"too little"}, []string{"too little"}
+	case f.GetPort() == 5:
+		in.GuestHits = map[string]uint64{"a": 1}
 	}
 	w.injected = append(w.injected, in)
 	return in, os.WriteFile(filepath.Join(w.dir, f.GetKind()), nil, 0o600)

@@ -58,6 +58,7 @@ type Fault struct {
 	GuestHits map[string]uint64 // empty: the nodes do not say
 	Unknown   []string          // nodes whose hits are missing
 	Failures  []string          // it has stopped half way
+	Harmless  bool              // by them, it has only done less, so a check that fails all the same counts
 }
 
 // startup is how long a load must have run before a fault, so that this shows it to be at work.
@@ -109,7 +110,7 @@ func (f Facts) doubtedLoads() []Load {
 func (f Facts) apartFromDoubtedLoads() (outcome.Verdict, string) {
 	lost := slices.Clone(f.Lost)
 	for _, fault := range f.Faults {
-		if len(fault.Failures) > 0 {
+		if len(fault.Failures) > 0 && !fault.Harmless {
 			lost = append(lost, Describe("fault", fault.Text, "", fault.Flaw()))
 		}
 	}

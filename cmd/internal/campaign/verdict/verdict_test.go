@@ -32,6 +32,7 @@ func TestOf(t *testing.T) {
 	lingers := func(f facts) { f.Faults[0].Lingers = true }
 	lost := func(f facts) { f.Lost = []string{"node n2 is gone"} }
 	halfWay := func(f facts) { f.Faults[0].Failures = []string{"bad log"} }
+	less := func(f facts) { f.Faults[0].Harmless = true }
 	unhealed := func(f facts) { f.Doubts = []string{"no healing"} }
 	noFaults := func(f facts) { f.Faults = nil }
 	noChecks := func(f facts) { f.Checks = nil }
@@ -94,6 +95,8 @@ func TestOf(t *testing.T) {
 		"older nodes":        {[]change{func(f facts) { f.Faults[0].GuestHits = nil }}, pass, ""},
 		"some hits unknown":  {[]change{func(f facts) { f.Faults[0].Unknown = []string{"n2"} }}, open, "unknown: n2"},
 		"a fault that fails": {[]change{halfWay}, open, "it has failed: bad log"},
+		"one that does less": {[]change{halfWay, less}, open, "it has failed: bad log"},
+		"but breaks a check": {[]change{halfWay, less, fails}, fail, "audit"},
 		"and a failed check": {[]change{halfWay, fails}, open, `may be the cause of check "audit"`},
 
 		"a lost node":              {[]change{lost}, open, "node n2"},
