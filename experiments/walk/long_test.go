@@ -61,7 +61,7 @@ func TestLong_RepeatedWork(t *testing.T) {
 	}
 }
 
-// TestLong_WalkCampaigns favours the steps that are rare because they are slow. It takes about 6 minutes.
+// TestLong_WalkCampaigns favours the steps that are rare because they are slow. It takes about 3 minutes.
 func TestLong_WalkCampaigns(t *testing.T) {
 	needInstallation(t)
 	args := strings.Fields("-seed 31 -seeds 3 -steps 25 -parallel 3 -keep-going -slow 2 " +
@@ -71,13 +71,15 @@ func TestLong_WalkCampaigns(t *testing.T) {
 	}
 }
 
-// TestLong_WrongCampaigns changes what campaigns do, which the walk must notice. It takes about 1 minute.
+// TestLong_WrongCampaigns changes what campaigns and a freeze do, which the walk must notice. It takes about 1 minute.
 func TestLong_WrongCampaigns(t *testing.T) {
 	o := prepared(t)
 	for name, l := range map[string]lie{
 		"verdict": {model.WrongVerdict, "campaign-run", "campaign", `sed -i 's/test ! -e/test -e/' $3; exec $f "$@"`},
 		"budget": {model.Leak, "campaign-explore", "campaign",
 			`[ $2 = clean ] || sed -i 's/checkpoints: ./checkpoints: 9/' $3; exec $f "$@"`},
+		"freeze": {model.WrongVerdict, "inject-freeze", "inject",
+			`[ $3 = freeze ] || exec $f "$@"; shift 3; exec $f inject w delay --delay 1ms "$@"`},
 		"clean": {model.Leak, "campaign-explore", "campaign", `[ $2 = clean ] || exec $f "$@"; rm -r $4`},
 	} {
 		t.Run(name, func(t *testing.T) { l.wantFound(t, o) })
