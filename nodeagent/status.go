@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/nodeagent/dataplane"
 	"fermata/nodeagent/fabric"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/journal"
@@ -36,6 +37,9 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 	}
 	if !a.keeper.QEMU.HasXenSave { // a migration leaves the disks unreadable until the guest runs again
 		info.Features = slices.DeleteFunc(info.Features, func(f string) bool { return f == api.FeatureFinal })
+	}
+	if plane, apart := a.wire.Plane.(*dataplane.Client); apart && plane.RunsOtherBuild() {
+		info.Features = slices.DeleteFunc(info.Features, func(f string) bool { return f == api.FeatureSignedFrames })
 	}
 	info.OldGateways = a.wire.OldGateways()
 	info.NumaNodes, info.HugePageBytes = a.numaNodes, a.keeper.HugePageBytes()

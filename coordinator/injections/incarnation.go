@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -127,7 +128,7 @@ func (l layout) merge(whole *api.Injection, parts []*api.FaultState) *api.Inject
 	for _, p := range parts {
 		sum.Active, sum.Hits = sum.Active || p.GetActive(), sum.Hits+p.GetHits()
 		sum.Details = append(sum.Details, p.GetDetails()...)
-		sum.Failures = append(sum.Failures, p.GetFailures()...)
+		sum.Failures = append(sum.Failures, failuresOf(p)...)
 		sum.Shortfalls = append(sum.Shortfalls, p.GetShortfalls()...)
 		sum.LostWrites, sum.Unflushed = sum.LostWrites+p.GetLostWrites(), append(sum.Unflushed, p.GetUnflushed()...)
 		for guest, hits := range p.GetGuestHits() {
@@ -141,4 +142,18 @@ func (l layout) merge(whole *api.Injection, parts []*api.FaultState) *api.Inject
 		sum.GuestHits = nil // an older agent does not say
 	}
 	return sum
+}
+
+// failuresOf returns the failures of a part. Older agents have them only among the details.
+func failuresOf(p *api.FaultState) []string {
+	if len(p.GetFailures()) > 0 {
+		return p.GetFailures()
+	}
+	var failures []string
+	for _, detail := range p.GetDetails() {
+		if why, failed := strings.CutPrefix(detail, "failed: "); failed || why == "it has ended with the data plane" {
+			failures = append(failures, why)
+		}
+	}
+	return failures
 }

@@ -26,3 +26,11 @@ func TestMerge_SumsUpTheParts(t *testing.T) {
 		t.Errorf("%v, although a node has not said whom it has hit", got)
 	}
 }
+
+func TestMerge_FindsTheFailuresOfOlderAgents(t *testing.T) {
+	details := []string{"a: 0 of 0 unflushed writes lost", "failed: no log", "it has ended with the data plane"}
+	got := layout{}.merge(&api.Injection{}, []*api.FaultState{{Hits: 1, Details: details}}).GetFailures()
+	if len(got) != 2 || got[0] != "no log" || got[1] != details[2] {
+		t.Errorf("failures %q", got)
+	}
+}

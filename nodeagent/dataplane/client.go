@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fermata/nodeagent/fabric"
@@ -26,6 +27,7 @@ const keptIdle = 16
 type Client struct {
 	cfg        Config        // immutable
 	callBudget time.Duration // immutable; callBudget outside tests
+	otherBuild atomic.Bool
 
 	mu      sync.Mutex
 	present *clientSession // guarded by mu; nil: not connected

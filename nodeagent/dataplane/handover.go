@@ -41,6 +41,7 @@ var (
 // agrees and the successor does not serve the agent, upgrade kills it, because its guests may have
 // no network.
 func (c *Client) upgrade(ctx context.Context, socket string) (*clientSession, error) {
+	c.otherBuild.Store(false)
 	asking, cancel := context.WithTimeoutCause(ctx, c.callBudget, errLate)
 	defer cancel()
 	var d net.Dialer
@@ -62,6 +63,7 @@ func (c *Client) upgrade(ctx context.Context, socket string) (*clientSession, er
 		return nil, err
 	case answer.Error != nil:
 		if !errors.Is(answer.Error, errSameBuild) {
+			c.otherBuild.Store(true)
 			c.cfg.Logger.Warn("the data plane cannot hand over to this build", "reason", answer.Error)
 		}
 		return c.takeOver(ctx, socket)
@@ -69,6 +71,9 @@ func (c *Client) upgrade(ctx context.Context, socket string) (*clientSession, er
 	c.cfg.Logger.Info("the data plane hands over to this build", "pid", answer.PID)
 	return c.awaitSuccessor(ctx, socket, con, answer.PID, c.callBudget*time.Duration(1+answer.FrameBytes/bytesPerBudget))
 }
+
+// RunsOtherBuild reports whether the process has refused to hand over to the agent's binary.
+func (c *Client) RunsOtherBuild() bool { return c.otherBuild.Load() }
 
 // awaitSuccessor begins a session with the successor of a process that has agreed to a handover on
 // old.

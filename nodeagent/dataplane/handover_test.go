@@ -41,7 +41,7 @@ func (n *processNode) upgrade(command []string) {
 	before := n.client.Incarnation()
 	n.cfg.Command = command
 	n.restart()
-	if now := n.client.Incarnation(); now != before || !n.runs(command) {
+	if now := n.client.Incarnation(); now != before || !n.runs(command) || n.client.RunsOtherBuild() {
 		n.t.Fatalf("incarnation %s, new binary: %t; want incarnation %s in the new binary", now, n.runs(command), before)
 	}
 }
@@ -228,7 +228,9 @@ func TestHandover_ContinuesWithoutASuccessor(t *testing.T) {
 		for _, n := range []*processNode{n1, n2} {
 			awaitTraffic(t, cards[1])
 			n.cfg.Command = []string{filepath.Join(dir, name)}
-			n.restart()
+			if n.restart(); name == "missing" && !n.client.RunsOtherBuild() {
+				t.Error("the agent takes the data plane for its own build")
+			}
 		}
 	}
 	stop()

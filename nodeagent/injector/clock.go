@@ -85,7 +85,7 @@ func planClock(ctx context.Context, s *strike) error {
 func beginClock(ctx context.Context, s *strike) error {
 	step := time.Duration(s.Fault.GetStepMs()) * time.Millisecond
 	if err := guestagent.Agent(s.Guest.Machine.DialAgent).StepClock(ctx, step); err != nil {
-		if ctx.Err() != nil && !untouched(err) { // it may still do it, so nobody must ask again
+		if !untouched(err) { // it may have done it or still do it, so nobody must ask again
 			s.Hits, s.Details = 1, []string{maybeStepped}
 		}
 		return agentFault(err)

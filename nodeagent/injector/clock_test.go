@@ -21,6 +21,7 @@ import (
 type guestAgent struct {
 	time           atomic.Int64 // its clock stands still
 	frozen, broken atomic.Bool  // it refuses to tell the time; to set it
+	noHwclock      atomic.Bool  // it sets the time, and then reports an error
 	sets           atomic.Int32 // attempts
 }
 
@@ -72,9 +73,22 @@ func (a *guestAgent) answer(line []byte) string {
 		if a.sets.Add(1); a.broken.Load() {
 			return refusal
 		}
-		a.time.Store(req.Arguments.Time)
+		if a.time.Store(req.Arguments.Time); a.noHwclock.Load() {
+			return refusal
+		}
 	}
 	return fmt.Sprintf(`{"return": %d}`, a.time.Load())
+}
+
+func TestClock_IsSteppedWithoutHwclock(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	a := r.bootWithAgent()
+	a.noHwclock.Store(true)
+	last := r.end(r.inject("clock guests=busy step=24h for=1h"))
+	if off := time.Duration(a.time.Load()); last.GetHits() != 1 || len(last.GetFailures()) > 0 || off.Abs() > time.Hour {
+		t.Errorf("%v, and the clock is off by %s", last, off)
+	}
 }
 
 func TestClock_ComesBack(t *testing.T) {

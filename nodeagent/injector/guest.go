@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"fermata/nodeagent/fabric"
@@ -114,23 +113,12 @@ func (s *strike) down(ctx context.Context, whileDown func(context.Context) error
 	if err := m.Stop(ctx); err != nil {
 		return err
 	}
-	if whileDown == nil {
-		return m.Reset(ctx)
-	}
-	// Whatever happens, the guest must not continue where it was on disks that have changed.
-	const reset = "system_reset"
-	s.Undo.Commands = append(s.Undo.Commands, sentry.Do(reset, nil))
-	if err := s.save(); err != nil {
+	// Whatever happens later, the guest must not continue where it was on disks that have changed, and neither may a
+	// checkpoint of it.
+	if err := m.Reset(ctx); err != nil || whileDown == nil {
 		return err
 	}
-	if err := whileDown(ctx); err != nil {
-		return err
-	}
-	if err := m.Reset(ctx); err != nil {
-		return err
-	}
-	s.Undo.Commands = slices.DeleteFunc(s.Undo.Commands, func(c sentry.Command) bool { return c.Name == reset })
-	return s.save()
+	return whileDown(ctx)
 }
 
 // standStill pauses the guest until the strike is undone. No frame is lost, and a cut finds all that wait for it.

@@ -1,6 +1,7 @@
 package injector_test
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -161,4 +162,37 @@ func TestPowerCut_SaysWhatSentriesHaveSpared(t *testing.T) {
 	r.wantLoss("a flush that has made the dropped log useless", 1)
 	r.faults(watch)
 	r.noDiskTrace()
+}
+
+func TestPowerCut_ThatIsInterruptedSavesNoOldMemoryWithNewDisks(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	spec := r.addGuest("busy", r.program())
+	for _, name := range []string{"data", "more"} {
+		image := filepath.Join(r.dir, name+".raw")
+		r.must(os.WriteFile(image, make([]byte, 1<<20), 0o600))
+		spec.Disks = append(spec.Disks, &api.DiskSpec{Name: name, Path: image, Format: "raw", Bus: "virtio-scsi"})
+	}
+	r.create(&api.CreateGuestsRequest{})
+	r.counts()
+	r.inject("disk-watch guests=busy for=1h")
+	r.diskIO("write -P 0x5a 0 4k")
+	dir := r.machine("busy").Config.Dir
+	second := filepath.Join(dir, "fermata-fault1-before")
+	r.must(errors.Join(os.Remove(second), syscall.Mkfifo(second, 0o600))) // holds the agent between the two disks
+	cut := r.inject("power-cut guests=busy for=1h")
+	r.await("the cut of the first disk", func() bool {
+		_, err := os.Stat(filepath.Join(dir, "fermata-fault0-log"))
+		return err != nil
+	})
+	r.endAgent(syscall.SIGKILL)
+	r.must(os.Remove(second))
+	r.startAgent()
+	if state := r.now(cut); len(state.GetFailures()) != 1 {
+		t.Errorf("%v, want a failure", state)
+	}
+	r.restore(r.checkpoint(), api.WayEager)
+	if r.counts(); r.boots() != 1 {
+		t.Errorf("the restarted guest has booted %d times", r.boots())
+	}
 }

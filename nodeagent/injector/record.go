@@ -223,7 +223,9 @@ func (e *entry) takeOver(ctx context.Context) error {
 			s.forget()
 			return nil
 		}
-		s.Guest = guests[i]
+		if s.Guest = guests[i]; s.Late && s.Hits == 0 && s.Failure == "" {
+			s.Failure = "the agent ended while it struck"
+		}
 		return s.inTurn(ctx, func(ctx context.Context) error {
 			if err := s.save(); err != nil {
 				return err

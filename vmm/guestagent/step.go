@@ -18,7 +18,17 @@ func (a Agent) StepClock(ctx context.Context, step time.Duration) error {
 		}
 		touched = true
 		// The next request reaches the guest about one round trip after it has read its clock.
-		return c.call("guest-set-time", map[string]int64{"time": now + int64(time.Since(asked)+step)}, nil)
+		refusal := c.call("guest-set-time", map[string]int64{"time": now + int64(time.Since(asked)+step)}, nil)
+		// qemu-ga sets the clock first, and reports an error if hwclock then fails or is missing.
+		var after int64
+		if refusal == nil || c.call("guest-get-time", struct{}{}, &after) != nil || step.Abs() < 4*time.Since(asked) {
+			return refusal
+		}
+		moved := time.Duration(after - now)
+		if touched = moved.Abs() >= step.Abs()/2; (moved - step).Abs() < step.Abs()/2 {
+			return nil
+		}
+		return refusal
 	})
 	if err != nil && !touched {
 		return Untouched{err}
@@ -26,7 +36,7 @@ func (a Agent) StepClock(ctx context.Context, step time.Duration) error {
 	return err
 }
 
-// Untouched is an error that has come before the guest was asked to set its clock.
+// Untouched is an error after which the clock is as it was.
 type Untouched struct{ error }
 
 // Unwrap returns the cause.

@@ -48,6 +48,7 @@ type mark struct {
 // flush of QEMU's that may be this one, or a lost log.
 func lastFlush(marks []mark, flushes []uint64) (entries uint64, sure bool) {
 	sure = true
+	var unexplained uint64 // flushes before the previous mark
 	for i, m := range marks {
 		upTo, _ := slices.BinarySearch(flushes, m.Logged)
 		var newest uint64
@@ -55,16 +56,21 @@ func lastFlush(marks []mark, flushes []uint64) (entries uint64, sure bool) {
 			newest = flushes[upTo-1]
 		}
 		if i == 0 {
-			entries, sure = newest, m.Cause != dropped || m.Uncached
+			entries, sure = newest, m.Cause != dropped && upTo == 0 || m.Uncached // an older agent has made no marks
 			continue
 		}
 		before := marks[i-1]
 		known, _ := slices.BinarySearch(flushes, before.Logged)
 		all, own := uint64(max(upTo-known, 0)), m.Flushes-before.Flushes
+		// The flush of a stop could pass for that of a write, or for one that was logged before and is counted only now.
+		doubtful := m.Cause == stopped && (m.Forces && all > own || unexplained > 0)
 		if m.Forces && all > 0 {
 			own += m.Writes - before.Writes
 		}
 		others := all - min(all, own+m.Failed-before.Failed)
+		if unexplained = others; m.Cause != unprompted {
+			unexplained = 0
+		}
 		switch {
 		case m.Uncached || before.Uncached:
 			entries, sure = newest, true
@@ -76,7 +82,7 @@ func lastFlush(marks []mark, flushes []uint64) (entries uint64, sure bool) {
 		case others > 0 && m.Cause == stopped:
 			entries, sure = flushes[upTo-2], true
 		default:
-			entries, sure = newest, others == 0
+			entries, sure = newest, others == 0 && !doubtful
 		}
 	}
 	return entries, sure
@@ -85,6 +91,9 @@ func lastFlush(marks []mark, flushes []uint64) (entries uint64, sure bool) {
 // watched reports whether the guest's writes go to the log.
 func (r *rack) watched() bool { return r.graph.file(r.id+middle) == r.id+watch }
 
+// countTries limits how often count looks at a guest that flushes all the time.
+const countTries = 4
+
 // count returns the present mark, without a cause.
 //
 // Preconditions: the disk has a log.
@@ -92,18 +101,27 @@ func (r *rack) count(ctx context.Context) (m mark, err error) {
 	if err := property(ctx, r, "dpofua", &m.Forces); err != nil {
 		return m, err
 	}
-	s, err := r.statistics(ctx)
-	if err != nil {
-		return m, err
-	}
-	m.Flushes, m.Failed, m.Writes = s.Flushes, s.FailedFlushes, s.Writes
 	m.Uncached, m.Failing = !r.block.Inserted.Cache.Writeback, r.failing()
 	log, err := os.Open(r.path(logFile))
 	if err != nil {
 		return m, err
 	}
-	m.Logged, err = writelog.Counted(log)
-	return m, errors.Join(err, log.Close())
+	defer func() { err = errors.Join(err, log.Close()) }()
+	for range countTries { // until no flush has come between the counts and the log
+		earlier, err := writelog.Counted(log)
+		if err != nil {
+			return m, err
+		}
+		s, err := r.statistics(ctx)
+		if err != nil {
+			return m, err
+		}
+		m.Flushes, m.Failed, m.Writes = s.Flushes, s.FailedFlushes, s.Writes
+		if m.Logged, err = writelog.Counted(log); err != nil || m.Logged == earlier {
+			return m, err
+		}
+	}
+	return m, nil
 }
 
 // mark notes the present mark.

@@ -3,9 +3,15 @@ package disk
 import "testing"
 
 // TestLastFlush tells the guest's flushes from QEMU's. The entries 4, 7 and 9 of the log are flushes, as far as the
-// marks reach. The first mark has seen one of them, and no flush of the guest.
+// marks reach. The first of them is the guest's, and precedes the marks of a case.
 func TestLastFlush(t *testing.T) {
 	stop := func(own, logged uint64) mark { return mark{Cause: stopped, Flushes: own, Logged: logged} }
+	counted := func(marks []mark) []mark {
+		for i := range marks {
+			marks[i].Flushes++
+		}
+		return marks
+	}
 	for name, c := range map[string]struct {
 		marks []mark
 		want  uint64
@@ -25,15 +31,20 @@ func TestLastFlush(t *testing.T) {
 		"a write may have flushed itself":   {[]mark{{Forces: true, Writes: 1, Logged: 8}}, 7, true},
 		"no write has flushed itself":       {[]mark{stop(0, 8), {Forces: true, Writes: 1, Logged: 8}}, 4, true},
 		"such a write may be under way":     {[]mark{{Cause: rewired, Forces: true, Logged: 8}}, 7, false},
+		"a flush is counted late":           {[]mark{{Logged: 8}, stop(1, 10)}, 9, false},
+		"a write has ended at the stop":     {[]mark{{Cause: stopped, Forces: true, Writes: 1, Logged: 8}}, 7, false},
 		"a sentry has flushed, too":         {[]mark{{Flushes: 2, Logged: 10, Failing: true}}, 9, false},
 	} {
-		got, sure := lastFlush(append([]mark{{Logged: 5}}, c.marks...), []uint64{4, 7, 9})
+		got, sure := lastFlush(append([]mark{{}, {Flushes: 1, Logged: 5}}, counted(c.marks)...), []uint64{4, 7, 9})
 		if got != c.want || sure != c.sure {
 			t.Errorf("%s: %d entries survive, sure: %t; want %d and %t", name, got, sure, c.want, c.sure)
 		}
 	}
 	if got, sure := lastFlush([]mark{{}, stop(0, 4)}, []uint64{3}); got != 0 || !sure {
 		t.Errorf("%d entries survive, sure: %t, although the guest has never flushed", got, sure)
+	}
+	if _, sure := lastFlush([]mark{{Logged: 4}, stop(0, 4)}, []uint64{3}); sure {
+		t.Error("a flush before the first mark leaves no doubt")
 	}
 	if _, sure := lastFlush([]mark{{Cause: dropped}, stop(0, 4)}, []uint64{3}); sure {
 		t.Error("a lost log leaves no doubt")
