@@ -1,17 +1,16 @@
 package campaign
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 
 	"fermata/cmd/internal/campaign/outcome"
+	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait/waittest"
 )
@@ -43,6 +42,20 @@ func TestRun_ALoadThatFailsAfterAFaultMustWorkWithout(t *testing.T) {
 	alone, err := os.ReadFile(filepath.Join(r.dir, "alone"))
 	if wantVerdicts(t, c, "pass 3 of 3"); len(alone) != 1 || exists(r.out, "trials", "1") {
 		t.Errorf("the load has run %d times without faults, want once, and no evidence; %v", len(alone), err)
+	}
+}
+
+// A drain of a node does that.
+func TestRun_GoesOnAfterSomebodyHasCheckpointedItsBranch(t *testing.T) {
+	r := newRig(t)
+	file := r.file(boots + "plans: [{}, {}]\nchecks: [{host: 'touch waits; until test -e taken; do sleep 0.01; done'}]")
+	done := make(chan ended, 1)
+	go func() { done <- r.start(t.Context(), "run", file, "--out", r.out, "--branches", "1") }()
+	waittest.Until(t, patience, "the first trial waits", func() bool { return exists(r.dir, "waits") })
+	r.result(r.op.TakeCheckpoint(t.Context(), &api.CheckpointRequest{Cluster: r.clusters()[0].GetName()}))
+	must(t, os.WriteFile(filepath.Join(r.dir, "taken"), nil, 0o600))
+	if e := <-done; e.status != 0 || len(r.trials()) != 2 {
+		t.Errorf("%+v", e)
 	}
 }
 
@@ -107,13 +120,8 @@ func TestCrashes_ChecksEachPlanWithOneCutOnABranch(t *testing.T) {
 func TestCrashes_ResumesItsControl(t *testing.T) {
 	r := newRig(t)
 	file := r.file(boots + "control: true\nrepeat: 3\nplans: [{faults: [{kind: power-cut, guests: a, for: 1s}]}]\n" +
-		"checks: [{host: 'test $FERMATA_TRIAL != 2 || ! mkdir second || sleep 600'}]")
-	ctx, interrupt := context.WithCancel(t.Context())
-	var command sync.WaitGroup
-	command.Go(func() { r.start(ctx, "crashes", file, "--out", r.out) })
-	waittest.Until(t, patience, "the second trial runs", func() bool { return exists(r.dir, "second") })
-	interrupt()
-	command.Wait()
+		"checks: [{host: 'test $FERMATA_TRIAL != 2 || ! mkdir waits || sleep 600'}]")
+	r.interrupt("crashes", file, "--out", r.out)
 	if c := document[outcome.Campaign](r, 0, "crashes", file, "--out", r.out); c.Control.Passed != 3 || c.Passed != 4 {
 		t.Errorf("%+v, control %+v, want three trials of the control and one state", c, c.Control)
 	}
@@ -161,6 +169,31 @@ func TestExplore_FindsAPathThatRepeatAndShrinkTake(t *testing.T) {
 		if len(shrunk) != 3 || !strings.Contains(shrunk[i], "guests="+string(guest)) {
 			t.Fatalf("the shrunk path is %q", shrunk)
 		}
+	}
+}
+
+// Each trial reaches a new state. The fifth is interrupted after its checkpoint, and a user then deletes the other state.
+func TestExplore_KeepsItsBudgetAndResumes(t *testing.T) {
+	r := newRig(t)
+	file := r.file(boots + `probes:
+  low: {host: echo abc | cut -c $((1 + FERMATA_TRIAL % 3))}
+  high: {host: echo abc | cut -c $((1 + FERMATA_TRIAL / 3))}
+explore: {probes: [low, high], checkpoints: 1}
+draw: {plans: 8, from: [{kind: reset, guests: any}]}
+checks: [{host: 'test $FERMATA_TRIAL != 5 || ! mkdir waits || sleep 600'}]`)
+	r.interrupt("explore", file, "--out", r.out)
+	kept := r.checkpoints()
+	if len(kept) != 3 {
+		t.Fatalf("checkpoints %v, want the first, one state, and that of the interrupted trial", kept)
+	}
+	for _, trial := range r.trials() {
+		if id := trial.Step.Checkpoint; slices.Contains(kept, id) {
+			_, err := r.op.DeleteCheckpoint(t.Context(), &api.DeleteCheckpointRequest{Id: id})
+			must(t, err)
+		}
+	}
+	if c := document[outcome.Campaign](r, 0, "explore", file, "--out", r.out); c.Passed != 8 || len(r.checkpoints()) != 2 {
+		t.Errorf("%+v, checkpoints %v", c.Tally, r.checkpoints())
 	}
 }
 

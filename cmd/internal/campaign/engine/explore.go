@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/results"
@@ -112,10 +114,7 @@ func (x *exploration) recall(ctx context.Context) error {
 		}
 		delete(intact, s.Step.Checkpoint)
 	}
-	for id := range intact {
-		err = errors.Join(err, deleteCheckpoint(ctx, x.Operator, id))
-	}
-	return err
+	return x.trim(ctx, slices.Collect(maps.Keys(intact)))
 }
 
 // learn takes in a trial of the search.
@@ -169,7 +168,12 @@ func (x *exploration) step(ctx context.Context, l *lane) error {
 	}
 	x.learn(t)
 	x.Observer.Ended(t, x.steps, f.Draw.Plans)
-	for _, worn := range x.frontier.Trim(f.Explore.Checkpoints) {
+	return x.trim(ctx, unused)
+}
+
+// trim deletes unused checkpoints, and those of the states beyond the budget.
+func (x *exploration) trim(ctx context.Context, unused []string) (err error) {
+	for _, worn := range x.frontier.Trim(x.File.Explore.Checkpoints) {
 		unused = append(unused, x.states[worn].Step.Checkpoint)
 	}
 	for _, id := range unused {

@@ -131,12 +131,18 @@ func (l *lane) start(ctx context.Context, checkpoint string) (err error) {
 	if err != nil {
 		return err
 	}
-	if l.spent || l.Cluster == "" {
+	fresh := l.spent || l.Cluster == ""
+	if fresh {
 		l.Cluster, l.spent = l.own+"-"+randomWord(branchLetters), false
 	}
 	// As after a rewind, the guests draw the same random numbers each time. What is to vary comes from the seed.
 	req := &api.BranchRequest{CheckpointId: checkpoint, Name: l.Cluster, SameRandomness: true, Memory: memory}
-	return attempt("branch "+checkpoint, operate(ctx, l.Operator.Branch, req))
+	err = operate(ctx, l.Operator.Branch, req)
+	if !fresh && fault.ClassOf(err) == fault.Exists { // a drain of its node has taken a checkpoint of the last one
+		l.spent = true
+		return l.start(ctx, checkpoint)
+	}
+	return attempt("branch "+checkpoint, err)
 }
 
 func attempt(what string, err error) error {

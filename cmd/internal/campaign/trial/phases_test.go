@@ -8,6 +8,7 @@ import (
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/trial"
 	"fermata/cmd/internal/operatortest"
+	"fermata/protocol/wait/waittest"
 )
 
 func withLogins(t *testing.T) *world {
@@ -20,6 +21,7 @@ func withLogins(t *testing.T) *world {
 func TestPhases_BeginWhenTheLoadIsAtWork(t *testing.T) {
 	const pause = "{kind: pause, guests: a, for: 1ms, phase: 1}"
 	newWorld(t).want(open, "it has not begun: no login", passes+"load: [{in: a, run: work, timeout: 50ms}]", pause)
+	newWorld(t).want(pass, "", passes+"load: [{in: a, at: 300ms, type: say late}]", "{kind: flip, guests: a, phase: 1}")
 	got := newWorld(t).want(pass, "", passes+"load: [{in: a, type: say working}]", pause)
 	if first := got.Timeline[0]; first.Kind != outcome.LoadEvent {
 		t.Errorf("timeline %+v, want the load first", got.Timeline)
@@ -61,6 +63,18 @@ func TestPhases_NeedEvidenceOfTheirLoad(t *testing.T) {
 			t.Parallel()
 			withLogins(t).want(c.verdict, c.reason, passes+"load: "+c.load, c.fault)
 		})
+	}
+}
+
+func TestOnward_TypesNoLoadThatItsStateHas(t *testing.T) {
+	w := newWorld(t)
+	s := w.stage(passes + "load: [{type: say work}]\nplans: [{faults: [{kind: flip, guests: a, phase: 1}]}]")
+	from := outcome.Trial{Number: 3, Step: &outcome.Step{Typed: []string{"1 b"}}}
+	got, err := trial.Onward(from, func(outcome.Signature) bool { return false })(t.Context(), s, w.order(s))
+	must(t, err)
+	waittest.Until(t, time.Minute, "a has its load", func() bool { return strings.Contains(w.log("a"), "work") })
+	if got.Verdict != pass || w.log("b") != "" {
+		t.Errorf("%s: %s; b shows %q", got.Verdict, got.Reason, w.log("b"))
 	}
 }
 

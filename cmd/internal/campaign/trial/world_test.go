@@ -112,6 +112,12 @@ func (w *world) print(guest, text string) {
 	w.logs[guest] += text
 }
 
+func (w *world) log(guest string) string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.logs[guest]
+}
+
 // send passes on a log from a position, and returns the position that it has reached.
 func (w *world) send(guest string, from int, to func(*api.ConsoleChunk) error) (int, error) {
 	w.mu.Lock()
