@@ -33,7 +33,8 @@ interface for each network card, named GUEST/CARD.
 
 The comment of a frame is the epoch in which it was sent. If a checkpoint is
 taken meanwhile, a marker frame shows when each guest was saved: frames that the
-guest sends after it are not part of the checkpoint.
+guest sends after it are not part of the checkpoint. A frame that an injected
+fault strikes appears again at its receiver, with the fault as its comment.
 
 Timestamps come from the clocks of the nodes. If the recording cannot keep up,
 it misses frames and reports how many; the guests lose none. It ends with Ctrl-C
