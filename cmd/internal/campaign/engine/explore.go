@@ -57,7 +57,7 @@ func (e *Engine) Explore(ctx context.Context) error {
 	first := &explored{tried: map[string]int{}}
 	first.Step = &outcome.Step{Checkpoint: e.Results.State.Checkpoint, Signature: e.Results.State.Signature}
 	x := &exploration{Engine: e, states: map[int]*explored{0: first}}
-	x.frontier.Reach(0, first.changeTo(first.Step.Signature), true)
+	x.frontier.Add(0, 0, first.changeTo(first.Step.Signature))
 	if err := x.recall(ctx); err != nil {
 		return err
 	}
@@ -135,20 +135,29 @@ func (x *exploration) learn(t outcome.Trial) {
 	if x.frontier.Use(t.Step.From); t.Verdict != outcome.Pass {
 		return
 	}
-	from.tried[shape]++
-	kept := t.Step.Checkpoint != ""
-	if x.frontier.Reach(t.Number, from.changeTo(t.Step.Signature), kept); kept {
+	if from.tried[shape]++; t.Step.Checkpoint != "" {
+		x.frontier.Add(t.Number, t.Step.From, from.changeTo(t.Step.Signature))
 		t.Timeline = nil
 		x.states[t.Number] = &explored{Trial: t, tried: map[string]int{}}
 	}
 }
 
+// draw returns the next plan, and the state from which it goes on.
+func (x *exploration) draw() (*explored, scenario.Plan) {
+	number := x.File.FirstDrawn() + x.steps
+	for random := rand.New(rand.NewPCG(x.File.Seed, uint64(number))); ; {
+		from := x.states[x.frontier.Draw(random)]
+		plan := x.File.Step(number, x.Results.State.Guests, PlanOf(from.Trial).Faults, from.tried)
+		if from.tried[scenario.Shape(plan.Faults[len(from.Faults):])] < 2 || !x.frontier.Exhaust(from.Number) {
+			return from, plan
+		}
+	}
+}
+
 // step runs one trial.
 func (x *exploration) step(ctx context.Context, l *lane) error {
-	f, state := x.File, x.Results.State
-	number := f.FirstDrawn() + x.steps
-	from := x.states[x.frontier.Draw(rand.New(rand.NewPCG(f.Seed, uint64(number))))]
-	plan := f.Step(number, state.Guests, PlanOf(from.Trial).Faults, from.tried)
+	f := x.File
+	from, plan := x.draw()
 	canGrow := len(plan.Phases()) < f.Explore.Depth && len(plan.Faults) < scenario.MaxFaults
 	if f.Control && x.control.Trials() < results.Wanted(f, outcome.Tally{}) {
 		from, canGrow = x.states[0], false

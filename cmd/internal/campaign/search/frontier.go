@@ -6,56 +6,71 @@ import (
 	"slices"
 )
 
+// How much less often trials start from a state that has had all faults, and from one that has only returned to a
+// signature of its own path.
+const exhaustedWear, returnedWear = 20, 32
+
 // Change leads from one signature to another. Bugs often depend on the order of events, so the same signature counts as
 // another state if it is reached from elsewhere.
 type Change struct{ From, To string }
 
 // Frontier holds the states from which an exploration can go on, and prefers the rare ones.
 type Frontier struct {
-	seen map[Change]bool // also of states that were given up
-	met  map[string]int  // how often trials have started from a signature, or have reached it again
-	open []openState
+	seen  map[Change]bool  // also of states that were given up, like paths
+	paths map[int][]string // the signatures on the way to each state, and its own
+	open  []*openState
 }
 
 type openState struct {
-	id        int
-	signature string
-	trials    int // that have started from it
+	id, trials          int // that have started from it
+	returned, exhausted bool
 }
 
 // IsNew reports whether a change leads to a state that has not been added before.
 func (f *Frontier) IsNew(c Change) bool { return c.From != c.To && !f.seen[c] }
 
-// Reach notes that a trial has made a change. If it has kept that state, further trials can start from it.
-func (f *Frontier) Reach(id int, c Change, kept bool) {
+// Add adds a state that a trial from another has reached. The first state comes from itself.
+func (f *Frontier) Add(id, from int, c Change) {
 	if f.seen == nil {
-		f.seen, f.met = map[Change]bool{}, map[string]int{}
+		f.seen, f.paths = map[Change]bool{}, map[int][]string{}
 	}
-	if _, again := f.met[c.To]; !again {
-		f.met[c.To] = 0
-	} else if c.From != c.To && !kept {
-		f.met[c.To]++
+	f.open = append(f.open, &openState{id: id, returned: slices.Contains(f.paths[from], c.To)})
+	f.seen[c], f.paths[id] = true, append(slices.Clone(f.paths[from]), c.To)
+}
+
+// find returns a state without effect if that is not open.
+func (f *Frontier) find(id int) *openState {
+	if i := slices.IndexFunc(f.open, func(s *openState) bool { return s.id == id }); i >= 0 {
+		return f.open[i]
 	}
-	if kept {
-		f.seen[c], f.open = true, append(f.open, openState{id: id, signature: c.To})
-	}
+	return &openState{exhausted: true}
 }
 
 // Use notes that a trial has started from a state.
-func (f *Frontier) Use(id int) {
-	if i := slices.IndexFunc(f.open, func(s openState) bool { return s.id == id }); i >= 0 {
-		f.open[i].trials++
-		f.met[f.open[i].signature]++
-	}
+func (f *Frontier) Use(id int) { f.find(id).trials++ }
+
+// Exhaust notes that a state has had all faults, and reports whether that is news.
+func (f *Frontier) Exhaust(id int) (news bool) {
+	s := f.find(id)
+	news, s.exhausted = !s.exhausted, true
+	return news
 }
 
 // Close gives a state up. It is still not new.
 func (f *Frontier) Close(id int) {
-	f.open = slices.DeleteFunc(f.open, func(s openState) bool { return s.id == id })
+	f.open = slices.DeleteFunc(f.open, func(s *openState) bool { return s.id == id })
 }
 
-// wear grows with the trials from a state, and with how common its signature is.
-func (f *Frontier) wear(s openState) int { return (1 + s.trials) * (1 + f.met[s.signature]) }
+func (s *openState) wear() int {
+	wear := (1 + s.trials) * (1 + s.trials)
+	if s.exhausted {
+		wear *= exhaustedWear
+	}
+	if s.returned {
+		wear *= returnedWear
+	}
+	return wear
+}
 
 // Draw returns an open state. Its chance is the inverse of its wear, so a new state gets most trials until it has
 // caught up with the others.
@@ -64,7 +79,7 @@ func (f *Frontier) wear(s openState) int { return (1 + s.trials) * (1 + f.met[s.
 func (f *Frontier) Draw(random *rand.Rand) (id int) {
 	total := 0.0
 	for _, s := range f.open {
-		weight := 1 / float64(f.wear(s))
+		weight := 1 / float64(s.wear())
 		if total += weight; random.Float64()*total <= weight {
 			id = s.id
 		}
@@ -75,7 +90,7 @@ func (f *Frontier) Draw(random *rand.Rand) (id int) {
 // Trim closes the most worn states until at most so many are open besides the first, and returns them.
 func (f *Frontier) Trim(most int) (closed []int) {
 	for len(f.open) > 1+most {
-		worn := slices.MaxFunc(f.open[1:], func(a, b openState) int { return cmp.Compare(f.wear(a), f.wear(b)) })
+		worn := slices.MaxFunc(f.open[1:], func(a, b *openState) int { return cmp.Compare(a.wear(), b.wear()) })
 		f.Close(worn.id)
 		closed = append(closed, worn.id)
 	}

@@ -12,7 +12,7 @@ import (
 func TestFrontier_PrefersRareStatesAndGivesUpWornOnes(t *testing.T) {
 	var f search.Frontier
 	for id, uses := range []int{9, 3, 0, 1} {
-		f.Reach(id, search.Change{From: "0", To: fmt.Sprint(id)}, true)
+		f.Add(id, 0, search.Change{From: "0", To: fmt.Sprint(id)})
 		for range uses {
 			f.Use(id)
 		}
@@ -29,18 +29,21 @@ func TestFrontier_PrefersRareStatesAndGivesUpWornOnes(t *testing.T) {
 	}
 }
 
-func TestFrontier_TellsOrdersApartButPrefersNewSignatures(t *testing.T) {
+func TestFrontier_TellsOrdersApartButPrefersWhatLeadsOn(t *testing.T) {
 	var f search.Frontier
-	for id, ends := range [][2]string{{"", ""}, {"", "a"}, {"", "b"}, {"a", "ab"}, {"b", "ab"}, {"a", ""}} {
-		c := search.Change{From: ends[0], To: ends[1]}
+	signatures := []string{"", "a", "b", "ab", "ab", ""}
+	for id, from := range []int{0, 0, 0, 1, 2, 3} {
+		c := search.Change{From: signatures[from], To: signatures[id]}
 		if f.IsNew(c) != (id > 0) {
 			t.Errorf("IsNew(%q) = %t", c, id == 0)
 		}
-		f.Reach(id, c, true)
+		f.Add(id, from, c)
 	}
-	f.Reach(6, search.Change{From: "a", To: ""}, false)
-	if closed := f.Trim(4); !slices.Equal(closed, []int{5}) {
-		t.Errorf("closed %v, want the state with the most common signature", closed)
+	if f.Use(1); !f.Exhaust(2) || f.Exhaust(2) {
+		t.Error("a state is not exhausted exactly once")
+	}
+	if closed := f.Trim(2); !slices.Equal(closed, []int{5, 2, 1}) {
+		t.Errorf("closed %v, want the one that has returned, the exhausted one, and the used one", closed)
 	}
 }
 
