@@ -18,10 +18,10 @@ import (
 // blindLimit is how many times as long as the exploration blind plans may search.
 const blindLimit = 10
 
-// blind has the variables of the sample for two ways to draw plans, which give each fault about the same time.
+// blind has the variables of the sample for two lengths of plans, which give each fault about the same time.
 var blind = []struct{ name, faults, at string }{
+	{"plans of 3 faults", "3", "0s..1s"},
 	{"plans of 3 to 6 faults", "3..6", "0s..1500ms"},
-	{"plans of 30 faults", "30", "0s..10s"},
 }
 
 func (b *bench) shipperFile() string { return filepath.Join(b.samples, "shipper.yaml") }
@@ -64,6 +64,7 @@ func (b *bench) explore(ctx context.Context) error {
 	b.want(
 		result.AtLeast("seeds with which explore finds the bug", float64(b.seeds), found[0]),
 		result.AtMost("time of explore, over that of "+blind[0].name, 0.2, shares[0].Median()),
+		result.AtMost("time of explore, over that of "+blind[1].name, 0.2, shares[1].Median()),
 		result.AtMost("trials of the repaired program that do not pass", 0, float64(repaired.Trials()-repaired.Passed)))
 	return err
 }
@@ -92,7 +93,7 @@ func within(all []printed.Trial, limit time.Duration) (s searched, over bool) {
 // search runs a command on the sample with the planted bug, and interrupts it when the result is known.
 func (b *bench) search(ctx context.Context, verb string, limit time.Duration, flags ...string) (searched, error) {
 	out := b.out("search")
-	result.Notes(b.progress)("%s %v, for at most %s", verb, flags, limit.Round(time.Second))
+	fmt.Fprintf(b.progress, "%s %v, for at most %s\n", verb, flags, limit.Round(time.Second))
 	running, interrupt := context.WithCancel(ctx)
 	ended := make(chan error, 1)
 	go func() {
