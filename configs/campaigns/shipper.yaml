@@ -27,6 +27,7 @@ ready:
   - {in: g1, type: wait, expect: ok caught up}
 load:
   - {in: g1, type: write}
+sometimes: [writing records]
 explore:
   patterns: ['journal is now (\w+)', 'standby is now (\w+)']
 draw:

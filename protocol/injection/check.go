@@ -99,7 +99,8 @@ func problemOfSample(f *api.Fault) string {
 	case f.GetIo() == "flush" && (f.GetSkip() > 0 || requests > 1 || f.GetCount() > 0):
 		return "QEMU can fail all flushes, but not only some"
 	case float64(f.GetSkip())+math.Round(requests) > MaxRequests:
-		return `"skip" + "count" / "probability" must be at most ` + decimal[uint64](MaxRequests)
+		return `"skip" + "count" / "probability" must be at most ` + decimal[uint64](MaxRequests) +
+			", because QEMU needs a rule for each request; strike sooner, or begin the fault later"
 	}
 	return ""
 }

@@ -80,6 +80,9 @@ func (s summary) WriteTable(w io.Writer) error {
 			p.line("")
 		}
 	}
+	if len(shown) > maxExplained && shown[maxExplained].Verdict() != outcome.Pass {
+		p.line("The report has the reasons of further plans.")
+	}
 	for _, finding := range s.Findings() {
 		p.line("%s", finding)
 	}

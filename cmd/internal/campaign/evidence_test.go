@@ -112,6 +112,9 @@ func TestCrashes_ChecksEachPlanWithOneCutOnABranch(t *testing.T) {
 		len(r.checkpoints()) != 3 { // the first, the state that has failed, and the evidence
 		t.Errorf("%+v, checkpoints %v", c, r.checkpoints())
 	}
+	if said := strings.Join(c.Findings(), " "); !strings.Contains(said, "only the loss of memory") {
+		t.Errorf("the findings are %q", said)
+	}
 	r.want(0, "repeat", r.out, "2")
 	r.want(fault.NotFound.ExitCode(), "repeat", r.out, "1")
 	r.want(2, "shrink", r.out)

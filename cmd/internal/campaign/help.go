@@ -32,7 +32,7 @@ injects the faults of a plan, heals, and checks. Its file is YAML:
     - {forbid: 'panic|BUG'}
   sometimes: [elected] # patterns that a console must show in some trial
   control: true        # first run the load and the checks without faults
-  strict: true         # commands end at their first error, as with "set -e"
+  strict: true         # commands end at any error: set -e -o pipefail
   may-end: g2          # guests that may crash, reboot or power off
   depends: [lib/*.py]  # further files or directories that results belong to
   explore: {patterns: ['now (\w+)']}  # see "fermata campaign explore --help"
@@ -55,7 +55,8 @@ inconclusive, unless it has "overdue: fail". A fault may make a load fail,
 unless that has "check: true". Commands and "type" get $FERMATA_SEED,
 $FERMATA_TRIAL, $FERMATA_CLUSTER and $FERMATA_GUEST. On the host, files in
 $FERMATA_TRIAL_DIR are kept unless the trial passes. After the faults, its
-timeline.jsonl has the events so far.
+timeline.jsonl has the events so far, each with "kind" (such as load or fault),
+"guest", "text", "unix_ns" and "duration_us".
 
 A fault has "kind" and the flags of "fermata inject". Or it is a command: "run"
 in its "guests", or "host", with "user" and "timeout" as in a step. After "for",
@@ -73,11 +74,12 @@ on the host, those that it prints.
 A trial fails if a check fails or a guest crashes. It passes only if the load
 was at work during each fault and did not fail before the first, each fault had
 an effect on each of its "guests", all steps ran, and no guest ended unplanned.
-Otherwise it is inconclusive, as it always is if a node is lost. If a load fails
-after a fault that came within its first second, it must work without faults;
-the campaign tries that once, and then runs the trial again. A "wait" in the
-load stands for work that goes on in the background. The state repeats, but the
-future does not: the same plan may have different verdicts.`
+Otherwise it is inconclusive, as it always is if a node is lost. A load that fails
+after a fault must work without faults; the campaign tries that once, and then
+runs the trial again. A "wait" in the load stands for work that goes on in the
+background, and so does "type" without "expect"; let "sometimes" prove that.
+The state repeats, but the future does not: the same plan may have different
+verdicts.`
 
 const runHelp = `Run the trials of a campaign. "fermata campaign --help" explains the file.
 

@@ -53,6 +53,7 @@ func (p *primary) obey(command string) {
 	switch command {
 	case "write":
 		p.writing = true
+		p.logf("writing records from %d on", p.head)
 	case "wait":
 		p.awaited = p.head + 1
 	default:

@@ -2,6 +2,7 @@ package outcome
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"fermata/internal/plural"
@@ -24,7 +25,8 @@ func (c Campaign) Findings() (all []string) {
 		}
 	}
 	if cuts := c.PowerCuts; cuts.Struck > 0 {
-		say("A disk has lost unflushed writes in %d of %s.", cuts.Lossy, plural.Count(cuts.Struck, "power cut"))
+		say("Besides the page cache, a disk has lost unflushed writes in %d of %s.",
+			cuts.Lossy, plural.Count(cuts.Struck, "power cut"))
 	}
 	for _, s := range c.Sometimes {
 		if s.Trials == 0 {
@@ -35,6 +37,9 @@ func (c Campaign) Findings() (all []string) {
 	}
 	if c.Barren {
 		say(`No trial has reached a new state; look at the patterns and probes of "explore".`)
+	}
+	if len(c.Crashes) > 0 && !slices.ContainsFunc(c.Crashes, func(in Instant) bool { return in.Unflushed > 0 }) {
+		say("No instant has had an unflushed write, so only the loss of memory was checked.")
 	}
 	for _, in := range c.Crashes {
 		if b := in.Smallest; b != nil {

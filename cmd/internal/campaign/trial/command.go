@@ -73,7 +73,7 @@ func (v *visit) varsOf(guest string) map[string]string {
 // script returns a command of the file as a shell gets it.
 func (s Stage) script(command string) string {
 	if s.File.Strict {
-		return "set -e; " + command
+		return "if (set -o pipefail) 2>/dev/null; then set -o pipefail; fi; set -e; " + command
 	}
 	return command
 }
@@ -113,6 +113,9 @@ func (v *visit) runScript(ctx context.Context, s scenario.Step, guest, script st
 // shell returns a command for the host, in a process group of its own.
 func (v *visit) shell(ctx context.Context, script string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", script)
+	if bash, err := exec.LookPath("bash"); v.File.Strict && err == nil { // Debian 12's sh has no pipefail
+		cmd = exec.CommandContext(ctx, bash, "--posix", "-c", script)
+	}
 	cmd.Dir, cmd.SysProcAttr = v.File.Dir, &syscall.SysProcAttr{Setpgid: true}
 	cmd.Env = slices.Concat(os.Environ(), v.Env, []string{"PWD=" + cmd.Dir, "FERMATA_TRIAL_DIR=" + v.dir})
 	for name, value := range v.vars {

@@ -44,7 +44,7 @@ func (v *visit) command(ctx context.Context, s *strike) {
 // guard starts a process that does a step on the host if this one dies during the visit, because no rewind reaches the
 // host. It learns that from the end of its input.
 func (v *visit) guard(undo scenario.Step) error {
-	cmd := v.shell(v.life, "trap '' HUP; read -r _ || exec /bin/sh -c "+text.Command(v.script(undo.Host)))
+	cmd := v.shell(v.life, "trap '' HUP; read -r _ || eval "+text.Command(v.script(undo.Host)))
 	if _, err := cmd.StdinPipe(); err != nil {
 		return err
 	}

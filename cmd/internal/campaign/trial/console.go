@@ -272,10 +272,12 @@ func (v *visit) scan(
 ) result {
 	output, r := &tail{limit: tailBytes}, result{ran: true}
 	seen := &lines{see: func(line string) bool {
+		if len(typed) > 0 && strings.HasSuffix(line, typed[0]) {
+			typed = typed[1:]
+			return true
+		}
 		_, _ = fmt.Fprintln(output, line) // a tail never fails
 		switch {
-		case len(typed) > 0 && strings.HasSuffix(line, typed[0]):
-			typed = typed[1:]
 		case s.Forbid != nil && s.Forbid.MatchString(line):
 			r.verdict, r.reason = outcome.Fail, "the console shows "+verdict.Quote(line)
 		case s.Expect != nil && s.Expect.MatchString(line):

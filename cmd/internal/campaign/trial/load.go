@@ -2,7 +2,9 @@ package trial
 
 import (
 	"context"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"fermata/cmd/internal/campaign/outcome"
@@ -66,6 +68,22 @@ func (v *visit) recordLoad(s scenario.Step, r result, l verdict.Load) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.facts.Loads = append(v.facts.Loads, l)
+}
+
+// lookForTypos notices a load that expects no answer, but has had that of a shell which does not know its command.
+func (v *visit) lookForTypos(ctx context.Context) {
+	for _, s := range v.File.Load {
+		words := strings.Fields(s.Type)
+		if len(words) == 0 || s.Expect != nil {
+			continue
+		}
+		unknown := regexp.MustCompile(`(^|: )` + regexp.QuoteMeta(words[0]) + `: ((command )?not found|No such file)`)
+		_ = v.eachLine(ctx, func(guest, line string) { // what cannot be read shows no mistake
+			if unknown.MatchString(line) {
+				v.doubt(verdict.Describe("load", s.Name, guest, "the console shows "+verdict.Quote(line)))
+			}
+		})
+	}
 }
 
 // forbidInLoad does the steps of the load that only forbid a line. They look at all that was shown while it ran.

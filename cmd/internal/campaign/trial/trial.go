@@ -168,6 +168,7 @@ func (v *visit) hasFailed() bool {
 // judge returns the trial with its verdict. No step may be running.
 func (c *course) judge(ctx context.Context) outcome.Trial {
 	c.accountForGuests(ctx)
+	c.lookForTypos(ctx)
 	shown := c.sometimes(ctx)
 	begun, timeline := c.events()
 	c.mu.Lock() // a capture may still report a loss

@@ -61,6 +61,7 @@ func TestVerdicts(t *testing.T) {
 		{fail, "it has not ended", passes + "heal: [{host: sleep 600, timeout: 20ms, overdue: fail}]", nil},
 		{pass, "", "checks: [{host: 'false; true'}]", nil},
 		{fail, "exit status 1", "strict: true\nchecks: [{host: 'false; true'}]", nil},
+		{open, "exit status 127", "strict: true\nchecks: [{host: no-such-program | sort}]", nil},
 		{pass, "", "checks: [{host: grep -q unix_ns.*reset $FERMATA_TRIAL_DIR/timeline.jsonl}]", []string{reset}},
 		{pass, "", "checks: [{host: test -e undone}]", []string{"{host: touch it, undo: mv it undone, for: 1ms}"}},
 		{open, "exit status 3", passes, []string{"{host: exit 3}"}},
@@ -203,6 +204,13 @@ func TestPowerCut_IsWatchedUnlessThePlanWatchesItsGuest(t *testing.T) {
 	if first := w.injected[0].GetFault(); len(w.injected) != 3 || first.GetKind() != "disk-watch" || first.Guests[0] != "b" {
 		t.Errorf("injected %v, want one further watch, for b", w.injected)
 	}
+}
+
+func TestTypedLoad_IsNotOneThatTheShellRefuses(t *testing.T) {
+	w := newWorld(t)
+	w.print("a", "sh: ehco: not found\n")
+	w.want(pass, "", passes+"load: [{in: a, type: echo 42}]", "{kind: flip, guests: a}")
+	w.want(open, "ehco: not found", passes+"load: [{in: a, type: ehco 42}]", "{kind: flip, guests: a}")
 }
 
 func TestUntilCut_LooksForForbiddenLines(t *testing.T) {

@@ -61,8 +61,8 @@ type Fault struct {
 	Harmless  bool              // by them, it has only done less, so a check that fails all the same counts
 }
 
-// startup is how long a load must have run before a fault, so that this shows it to be at work.
-const startup = time.Second
+// deafTime is how long after the end of a fault that boots it a guest certainly reads no input.
+const deafTime = time.Second
 
 // Of returns the verdict of a trial, and the reason unless it is a pass.
 func Of(f Facts) (outcome.Verdict, string) {
@@ -94,17 +94,10 @@ func Unproven(f Facts) (names []string) {
 	return names
 }
 
-// doubtedLoads returns those that are pending, and those that have failed and were not seen at work before the first
-// fault. That fault may be the cause, or they may be broken.
+// doubtedLoads returns those that are pending or have failed. A fault may be the cause, or they may be broken: even one
+// that has run for a while may only have waited.
 func (f Facts) doubtedLoads() []Load {
-	return slices.DeleteFunc(slices.Clone(f.Loads), func(l Load) bool {
-		if l.Failure == "" || len(f.Faults) == 0 {
-			return l.Failure == "" && !l.Pending
-		}
-		first := slices.MinFunc(f.Faults, func(a, b Fault) int { return cmp.Compare(a.From, b.From) })
-		begun := first.From >= l.From+startup || first.Triggered && first.From >= l.From
-		return begun && first.From <= l.To
-	})
+	return slices.DeleteFunc(slices.Clone(f.Loads), func(l Load) bool { return l.Failure == "" && !l.Pending })
 }
 
 func (f Facts) apartFromDoubtedLoads() (outcome.Verdict, string) {
@@ -198,7 +191,7 @@ func (f Facts) lastsUntil(l Load, at time.Duration) bool {
 		return at <= l.To
 	}
 	return !slices.ContainsFunc(f.Faults, func(fault Fault) bool {
-		unheard := fault.From <= l.From && l.From < fault.To+startup
+		unheard := fault.From <= l.From && l.From < fault.To+deafTime
 		return fault.Boots && slices.Contains(fault.Targets, l.Guest) && (unheard || l.From < fault.From && fault.From < at)
 	})
 }

@@ -3,7 +3,6 @@ package verdict_test
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/verdict"
@@ -37,9 +36,6 @@ func TestOf(t *testing.T) {
 	noFaults := func(f facts) { f.Faults = nil }
 	noChecks := func(f facts) { f.Checks = nil }
 	struck := func(f facts) { f.Loads[0].Failure = "timeout" }
-	seconds := func(f facts) {
-		f.Loads[0].To, f.Faults[0].From, f.Faults[0].To = 5*time.Second, 2*time.Second, 3*time.Second
-	}
 	triggered := func(f facts) { f.Faults[0].Triggered = true }
 	disturbed := func(f facts) { f.Disturbed = true }
 	alone := func(failure string) func(facts) {
@@ -67,13 +63,11 @@ func TestOf(t *testing.T) {
 		"a load that has not run":       {[]change{func(f facts) { f.Loads[0].Ran = false }}, open, `load "write"`},
 		"a load that fails too early":   {[]change{breaks}, open, "before any fault: exit status 1"},
 		"a load that fails in control":  {[]change{breaks, noFaults}, open, "before any fault"},
-		"a load that a fault breaks":    {[]change{struck, seconds}, pass, ""},
-		"or the fault that it triggers": {[]change{struck, triggered}, pass, ""},
-		"a load that is struck at once": {[]change{struck}, open, "never seen at work: timeout"},
+		"a load that a fault may break": {[]change{struck, triggered}, open, "never seen at work: timeout"},
 		"but works alone":               {[]change{struck, alone("")}, pass, ""},
 		"and fails alone":               {[]change{struck, alone("no flag")}, open, "without faults, too: no flag"},
 		"a load after earlier faults":   {[]change{breaks, noFaults, disturbed, alone("")}, pass, ""},
-		"which may be broken":           {[]change{breaks, seconds, breaks, disturbed, triggered}, open, "never seen"},
+		"which may be broken":           {[]change{breaks, noFaults, disturbed}, open, "never seen"},
 		"a broken load, a failed check": {[]change{breaks, fails}, fail, "audit"},
 
 		"a load without a result": {[]change{pending}, open, "never seen at work"},
