@@ -34,7 +34,8 @@ func TestRun_ALoadThatFailsAfterAFaultMustWorkWithout(t *testing.T) {
 	r := newRig(t)
 	const plans = "checks: [{host: 'true'}]\nrepeat: 3\nplans: [{faults: [{kind: reset, guests: a}]}]\n"
 	c := r.run(exitInconclusive, r.file(boots+plans+"load: [{host: echo no such flag; exit 2}]"))
-	if wantVerdicts(t, c, "inconclusive 3 of 3"); !strings.Contains(c.Plans[0].Reason, "without faults, too: exit status 2") {
+	wantVerdicts(t, c, "inconclusive 3 of 3")
+	if !strings.Contains(c.Plans[0].Reason, "without faults, too: exit status 2") {
 		t.Errorf("%+v", c)
 	}
 	r.out += "2"
@@ -175,7 +176,7 @@ func TestExplore_FindsAPathThatRepeatAndShrinkTake(t *testing.T) {
 	}
 }
 
-// Each trial reaches a new state. The fifth is interrupted after its checkpoint, and a user then deletes the other state.
+// Each trial reaches a new state. The fifth is interrupted after its checkpoint, and a user deletes the other state.
 func TestExplore_KeepsItsBudgetAndResumes(t *testing.T) {
 	r := newRig(t)
 	file := r.file(boots + `probes:

@@ -201,7 +201,8 @@ func TestPowerCut_HasItsDisksWatchedFromTheStart(t *testing.T) {
 func TestPowerCut_IsWatchedUnlessThePlanWatchesItsGuest(t *testing.T) {
 	w := newWorld(t)
 	w.want(pass, "", passes, "{kind: disk-watch, guests: a, for: 1ms}", "{kind: power-cut, guests: 'a,b', for: 1ms}")
-	if first := w.injected[0].GetFault(); len(w.injected) != 3 || first.GetKind() != "disk-watch" || first.Guests[0] != "b" {
+	first := w.injected[0].GetFault()
+	if len(w.injected) != 3 || first.GetKind() != "disk-watch" || first.Guests[0] != "b" {
 		t.Errorf("injected %v, want one further watch, for b", w.injected)
 	}
 }
