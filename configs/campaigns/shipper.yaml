@@ -2,7 +2,7 @@
 # --set BUG=first-segment plants a bug that needs three faults in order, and that several other faults hide again.
 #
 # For blind plans with the same faults, use "fermata campaign run" with --set FAULTS=3..6 --set AT=0s..1500ms.
-vars: {BUG: none, FAULTS: "1", AT: 0s, FOR: 250ms}
+vars: {BUG: none, FAULTS: "1", AT: 0s, FOR: 500ms} # on a busy machine, shorter faults may hit nothing
 spec:
   name: shipper
   networks: [{name: lan, gateway: true}]

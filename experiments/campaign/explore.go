@@ -36,7 +36,8 @@ func (b *bench) explore(ctx context.Context) error {
 		}
 	}
 	for seed := 1; seed <= b.seeds; seed++ {
-		flags := []string{"--seed", strconv.Itoa(seed), "--set", "BUG=first-segment", "--plans", "100000"}
+		flags := []string{"--seed", strconv.Itoa(seed), "--set", "BUG=first-segment", "--set", "FOR=250ms",
+			"--plans", "100000"}
 		explored, err := b.search(ctx, "explore", bootBudget, flags...)
 		if err != nil {
 			return err

@@ -218,6 +218,17 @@ var details = map[string]table{
 		{"descriptors, early", only("of=all;quantity=early descriptors", median("values"))},
 		{"late", only("of=all;quantity=late descriptors", median("values"))},
 	}},
+	"explore": {result: "explore", command: "campaign -parts explore", named: []line{
+		{"`explore`", "of=explore"},
+		{"blind plans of 3 faults", "of=plans of 3 faults"},
+		{"blind plans of 3 to 6 faults", "of=plans of 3 to 6 faults"},
+	}, columns: []column{
+		{"seeds", only("quantity=s", samples("values"))},
+		{"found", only("quantity=found", sum("values"))},
+		{"trials", only("quantity=trials", spread("values"))},
+		{"time, s", only("quantity=s", spread("values"))},
+		{"`explore` over this", only("quantity=share of explore", spread("values"))},
+	}},
 	"database": {result: "database", command: "database", columns: []column{
 		{"checkpoints", largest("checkpoints")},
 		{"restarts", count},
