@@ -87,7 +87,7 @@ func (s *strike) planDown(ctx context.Context) error {
 }
 
 // down stops the guest and resets it, so that it boots when the strike is undone. Until then, frames for it are lost.
-// Unless whileDown is nil, it is called between the stop and the reset.
+// Unless whileDown is nil, it is called after the reset.
 func (s *strike) down(ctx context.Context, whileDown func(context.Context) error) error {
 	m := s.Guest.Machine
 	deafen, hear, err := m.State().Config.Deafness(s.Tag)

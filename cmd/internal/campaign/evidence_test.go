@@ -46,6 +46,15 @@ func TestRun_ALoadThatFailsAfterAFaultMustWorkWithout(t *testing.T) {
 	}
 }
 
+func TestRun_KeepsAFailureOfTheLoadWithoutFaults(t *testing.T) {
+	r := newRig(t)
+	c := r.run(exitFailed, r.file(boots+`plans: [{faults: [{kind: reset, guests: a}]}]
+load: [{host: 'mkdir $FERMATA_TRIAL && ! grep reset SEEN'}, {name: bug, host: grep reset SEEN, check: true}]`))
+	if wantVerdicts(t, c, "pass 1 of 1", "fail 1 of 1"); c.Plans[1].Trial != 2 || len(c.Plans[1].Faults) > 0 {
+		t.Errorf("%+v", c)
+	}
+}
+
 // A drain of a node does that.
 func TestRun_GoesOnAfterSomebodyHasCheckpointedItsBranch(t *testing.T) {
 	r := newRig(t)
@@ -106,7 +115,7 @@ func TestCrashes_ChecksEachPlanWithOneCutOnABranch(t *testing.T) {
 	const menu = "from: [{kind: power-cut, guests: busy, at: 1ms, for: 1s}, {kind: flip, guests: any}]"
 	const rest = "load: [{host: echo >$FERMATA_TRIAL_DIR/acked; sleep 600}]\n" +
 		"probes: {busy: {host: test -e $FERMATA_TRIAL_DIR/acked && echo a}}\n" +
-		"checks: [{name: bug, host: test -e $FERMATA_TRIAL_DIR/instant/acked && test $FERMATA_TRIAL != 2}]\n"
+		"checks: [{name: bug, host: test -e $FERMATA_TRIAL_DIR/instant/acked && test $FERMATA_TRIAL != 4}]\n"
 	c := document[outcome.Campaign](r, exitFailed, "crashes", "--states", "3", "--out", r.out,
 		r.file(boots+rest+"draw: {plans: 20, faults: 1..2, "+menu+"}"))
 	if c.Passed != 2 || len(c.Crashes) != 3 || c.Crashes[1].Smallest.Lost != "none" || len(r.clusters()) > 0 ||
@@ -116,8 +125,8 @@ func TestCrashes_ChecksEachPlanWithOneCutOnABranch(t *testing.T) {
 	if said := strings.Join(c.Findings(), " "); !strings.Contains(said, "only the loss of memory") {
 		t.Errorf("the findings are %q", said)
 	}
-	r.want(0, "repeat", r.out, "2")
-	r.want(fault.NotFound.ExitCode(), "repeat", r.out, "1")
+	r.want(0, "repeat", r.out, "4") // the first cut and the load without faults have taken two numbers
+	r.want(fault.NotFound.ExitCode(), "repeat", r.out, "3")
 	r.want(2, "shrink", r.out)
 }
 
@@ -220,6 +229,7 @@ func TestSearches_RefuseByName(t *testing.T) {
 		{"explore", threeInOrder + "load: [{in: stage, type: x}]", "cannot follow a probe"},
 		{"explore", "checkpoint: sim@1\nload: [{run: x, check: true, overdue: fail}]\nplans: [{}]", "never overdue"},
 		{"explore", boots + resetOfB, `needs "explore"`},
+		{"crashes", boots + cut + "probes: {p: {host: x}}\nchecks: [{in: p, forbid: x}]", "cannot use a probe"},
 		{"crashes", boots + resetOfB, "need a plan with a power-cut"},
 		{"crashes", threeInOrder + cut, `cannot be combined with "torn"`},
 	} {

@@ -137,13 +137,10 @@ func (c *crashes) instant(ctx context.Context, l *lane, p scenario.Plan) (err er
 			err = errors.Join(err, attempt("clear the faults of "+l.Cluster, stuck))
 		}
 	}()
-	last, _ := c.Results.Last()
-	o := trial.Order{Number: last + 1, Plan: p, Root: c.Results.Path, Keep: true} // it is stored only if it has not passed
-	if in.cut, err = c.try(ctx, l, trial.UntilCut(in.number, &in.at), state.Checkpoint, o); err != nil {
+	if err := in.reach(ctx, p); err != nil {
 		return err
 	}
 	if in.cut.Verdict != outcome.Pass {
-		c.Results.Reserve()
 		c.failed = c.failed || in.cut.Verdict == outcome.Fail
 		c.Observer.Ended(in.cut, c.checked, c.limits.States)
 		return c.store(in.cut)
@@ -167,6 +164,23 @@ type instant struct {
 	cut           outcome.Trial // that has led there
 	at            trial.Instant
 	seen          map[string]outcome.Trial // by the lost writes
+}
+
+// reach runs a plan until its power cut. That trial is stored only if it has not passed, and so takes no number if it
+// passes at once.
+func (in *instant) reach(ctx context.Context, p scenario.Plan) (err error) {
+	for again := true; again && err == nil; {
+		last, _ := in.Results.Last()
+		o := trial.Order{Number: last + 1, Plan: p, Root: in.Results.Path, Keep: true, Faultless: in.faultless.loads}
+		in.cut, err = in.still.runAs(ctx, trial.UntilCut(in.number, &in.at), in.Results.State.Checkpoint, o)
+		if err != nil || in.cut.Verdict == outcome.Pass {
+			return err
+		}
+		in.Results.Reserve()
+		again, err = in.prove(ctx, in.still, &in.cut) // which may have ended the instant
+		again = again && in.cut.Verdict == outcome.Pass
+	}
+	return err
 }
 
 // checkAll checks the chosen states as far as the limits allow, and narrows the smallest failure down.

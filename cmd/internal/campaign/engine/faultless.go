@@ -2,77 +2,87 @@ package engine
 
 import (
 	"context"
-	"maps"
+	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
 	"fermata/cmd/internal/campaign/outcome"
+	"fermata/cmd/internal/campaign/scenario"
 	"fermata/cmd/internal/campaign/trial"
 )
 
-// loadSlack is how much longer than a trial its load may run without faults.
+// loadSlack is how much longer than a trial its pending load runs without faults.
 const loadSlack = 5 * time.Second
 
 // faultless remembers what has become of the load without faults.
 type faultless struct {
-	running sync.Mutex // held while a lane finds out
-
-	mu       sync.Mutex
-	failures map[string]string // as in trial.Order; guarded by mu
+	mu    sync.Mutex              // is also held while a lane finds out
+	loads map[string]outcome.Load // by name; guarded by mu
 }
 
-func (f *faultless) known() map[string]string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return maps.Clone(f.failures)
-}
-
-func (f *faultless) learn(t outcome.Trial) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.failures == nil {
-		f.failures = map[string]string{}
-	}
-	for _, l := range t.Loads {
-		f.failures[l.Name] = l.Failure
-	}
-}
-
-// try runs a trial. If all that a pass lacks is evidence that the load works at all, it runs the load without faults,
-// and then the trial again.
+// try runs a trial. If all that a pass lacks is evidence that the load works at all, it gets that.
 func (e *Engine) try(
 	ctx context.Context, l *lane, way trial.Way, checkpoint string, o trial.Order,
 ) (outcome.Trial, error) {
-	o.Faultless = e.faultless.known()
 	t, err := l.runAs(ctx, way, checkpoint, o)
-	if err != nil || len(t.Unproven) == 0 {
-		return t, err
+	if err == nil {
+		_, err = e.prove(ctx, l, &t)
 	}
-	if err := e.tryLoad(ctx, l, o, t); err != nil {
-		return outcome.Trial{}, err
-	}
-	if t.Step != nil && t.Step.Checkpoint != "" {
-		if err := deleteCheckpoint(ctx, e.Operator, t.Step.Checkpoint); err != nil {
-			return outcome.Trial{}, err
-		}
-	}
-	o.Faultless = e.faultless.known()
-	return l.runAs(ctx, way, checkpoint, o)
+	return t, err
 }
 
-// tryLoad runs the load of a trial without faults, unless another lane has done so meanwhile.
-func (e *Engine) tryLoad(ctx context.Context, l *lane, o trial.Order, t outcome.Trial) error {
-	e.faultless.running.Lock()
-	defer e.faultless.running.Unlock()
-	known := e.faultless.known()
-	if !slices.ContainsFunc(t.Unproven, func(name string) bool { _, tried := known[name]; return !tried }) {
-		return nil
+// prove judges a trial again by what its load does without faults. ran says that it has used the lane to find out.
+func (e *Engine) prove(ctx context.Context, l *lane, t *outcome.Trial) (ran bool, err error) {
+	if len(t.Unproven) == 0 {
+		return false, nil
 	}
+	e.faultless.mu.Lock()
+	defer e.faultless.mu.Unlock()
+	if t.Rejudge(t, e.faultless.loads); len(t.Unproven) > 0 {
+		if err := e.runLoad(ctx, l, *t); err != nil {
+			return true, err
+		}
+		t.Rejudge(t, e.faultless.loads)
+		ran = true
+	}
+	if t.Verdict == outcome.Pass {
+		t.Evidence, err = nil, e.dropFiles(t.Number)
+	}
+	return ran, err
+}
+
+// runLoad runs the load of a trial without faults. That is stored as a trial only if it fails. The caller holds the
+// mutex.
+func (e *Engine) runLoad(ctx context.Context, l *lane, of outcome.Trial) error {
 	e.Observer.Doing("running the load without faults, to see that it works")
-	o.Plan.Faults, o.Keep = nil, false
-	longest := time.Duration(t.DurationUS)*time.Microsecond + loadSlack
-	alone, err := l.runAs(ctx, trial.LoadAlone(longest), e.Results.State.Checkpoint, o)
-	e.faultless.learn(alone)
-	return err
+	longest := time.Duration(of.DurationUS)*time.Microsecond + loadSlack
+	if slices.ContainsFunc(of.Unproven, func(l outcome.Load) bool { return !l.Pending }) {
+		longest = 0 // it might fail by itself at any time
+	}
+	o := e.order(scenario.Plan{Name: "load without faults", Seed: of.Seed})
+	t, err := l.runAs(ctx, trial.LoadAlone(longest), e.Results.State.Checkpoint, o)
+	if err != nil {
+		return err
+	}
+	if e.faultless.loads == nil {
+		e.faultless.loads = map[string]outcome.Load{}
+	}
+	for _, load := range t.Loads {
+		if known, tried := e.faultless.loads[load.Name]; !tried || known.Pending {
+			e.faultless.loads[load.Name] = load
+		}
+	}
+	if t.Verdict != outcome.Fail {
+		return e.dropFiles(o.Number)
+	}
+	_, lastPlan := e.Results.Last()
+	t.Plan = max(lastPlan, e.File.Plans(), of.Plan) + 1
+	return e.store(t)
+}
+
+func (e *Engine) dropFiles(trial int) error {
+	return os.RemoveAll(filepath.Join(e.Results.Path, "trials", fmt.Sprint(trial)))
 }

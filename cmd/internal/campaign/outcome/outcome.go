@@ -133,14 +133,17 @@ type Trial struct {
 	Step  *Step       `json:"step,omitempty"`  // it belongs to an exploration
 	Crash *CrashState `json:"crash,omitempty"` // it has checked this state
 
-	// Unproven names the loads that must run without faults before it can pass.
-	Unproven []string `json:"-"`
+	// Unproven has the loads that must run without faults before it can pass. Rejudge brings that and the verdict up to
+	// date, given such runs by name. Stored trials have neither.
+	Unproven []Load                                    `json:"-"`
+	Rejudge  func(t *Trial, faultless map[string]Load) `json:"-"`
 }
 
 // Load is what became of a step of the load, in all its guests.
 type Load struct {
 	Name    string `json:"name"`
 	Failure string `json:"failure,omitempty"` // the first one
+	Pending bool   `json:"-"`                 // it was ended before it had a result of its own
 }
 
 // Setting is a key of a fault in a campaign's file, with its value.

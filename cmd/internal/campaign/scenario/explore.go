@@ -67,7 +67,7 @@ func (f *File) checkCarried(r *reader) {
 		switch {
 		case s.Host != "":
 			r.problem(s.Line, `load %q runs on the host, so no checkpoint has it; let it "run" in a guest`, s.Name)
-		case slices.ContainsFunc(s.In.Names, func(name string) bool { _, is := f.Probes[name]; return is }):
+		case f.usesProbe(s):
 			r.problem(s.Line, `load %q cannot follow a probe from one phase to the next; name its guests`, s.Name)
 		case s.Run != "" && s.OverdueFails:
 			r.problem(s.Line, `load %q may run through all phases, so it is never overdue; make it a check`, s.Name)
@@ -80,6 +80,10 @@ func (f *File) checkCarried(r *reader) {
 			r.problem(l.Line, `in a phase, "when" waits only while "duration" lasts`)
 		}
 	}
+}
+
+func (f *File) usesProbe(s Step) bool {
+	return slices.ContainsFunc(s.In.Names, func(name string) bool { _, is := f.Probes[name]; return is })
 }
 
 // FirstDrawn returns the number of the first plan that is drawn.
@@ -128,6 +132,11 @@ func (f *File) CheckCrashes() error {
 			if l.Get(key) != "" {
 				r.problem(l.Line, "crash states cannot be combined with %q", key)
 			}
+		}
+	}
+	for _, s := range f.Checks {
+		if s.OnlyForbids() && f.usesProbe(s) {
+			r.problem(s.Line, "check %q also looks at guests that stand still, so it cannot use a probe", s.Name)
 		}
 	}
 	if !cuts {

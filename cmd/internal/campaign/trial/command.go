@@ -92,7 +92,7 @@ func (v *visit) runScript(ctx context.Context, s scenario.Step, guest, script st
 	for _, name := range slices.Sorted(maps.Keys(vars)) {
 		line += " " + name + "=" + text.Command(vars[name])
 	}
-	output := &tail{limit: tailBytes}
+	output, life := &tail{limit: tailBytes}, v.bootOf(guest)
 	returned := ifHanging(ctx, discard)
 	status, err := session.Run(ctx, line+"; "+script, nil, output, output)
 	returned()
@@ -106,7 +106,7 @@ func (v *visit) runScript(ctx context.Context, s scenario.Step, guest, script st
 	}
 	discard()
 	r := unknown("the connection has ended: %v", err)
-	r.ran, r.output = true, output.String()
+	r.ran, r.booted, r.output = true, life.Err() != nil, output.String()
 	return r
 }
 

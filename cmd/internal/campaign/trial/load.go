@@ -1,10 +1,12 @@
 package trial
 
 import (
+	"cmp"
 	"context"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"fermata/cmd/internal/campaign/outcome"
@@ -27,25 +29,34 @@ func (v *visit) loadStep(ctx context.Context, begun time.Time, s scenario.Step) 
 		return
 	}
 	for _, r := range v.do(ctx, s, v.attempt) {
-		v.recordLoad(s, r, verdict.Load{Endless: s.Type != "" && s.Expect == nil && r.passed()})
+		endless := s.Type != "" && s.Expect == nil && r.passed()
+		v.recordLoad(s, r, verdict.Load{Pending: r.halted || r.booted, Endless: endless})
 	}
 }
 
-// LoadAlone returns the way to run only the load. A step that expects no answer is halted after longest. Of its trials,
-// only Loads count. They are empty if Fermata has had a mishap.
+// LoadAlone returns the way to run only the load. Unless longest is 0, it is halted that long after its last step has
+// begun, once all answers have come. The trial has no Loads if Fermata has had a mishap.
 func LoadAlone(longest time.Duration) Way {
 	return func(ctx context.Context, s Stage, o Order) (outcome.Trial, error) {
 		var facts *verdict.Facts
 		t, err := conduct(ctx, s, o, func(c *course) error {
 			_, begun := c.open(ctx, nil)
-			together(c.File.Load, func(s scenario.Step) {
-				ctx, halt := context.WithCancel(ctx) // at a deadline, the step would be overdue
-				defer halt()
-				if s.Expect == nil {
-					defer time.AfterFunc(s.At+longest, halt).Stop()
+			working, halt := context.WithCancel(ctx) // at a deadline, steps would be overdue
+			var awaited, others sync.WaitGroup
+			var last time.Duration
+			for _, s := range c.File.Load {
+				group := &others
+				if last = max(last, s.At); s.Expect != nil || longest == 0 {
+					group = &awaited
 				}
-				c.loadStep(ctx, begun, s)
-			})
+				group.Go(func() { c.loadStep(working, begun, s) })
+			}
+			awaited.Wait()
+			timer := time.AfterFunc(time.Until(begun.Add(last+longest)), halt)
+			others.Wait()
+			timer.Stop()
+			halt()
+			c.forbidInLoad(ctx)
 			facts = &c.facts
 			return nil
 		})
@@ -78,10 +89,14 @@ func (v *visit) lookForTypos(ctx context.Context) {
 			continue
 		}
 		unknown := regexp.MustCompile(`(^|: )` + regexp.QuoteMeta(words[0]) + `: ((command )?not found|No such file)`)
-		_ = v.eachLine(ctx, func(guest, line string) { // what cannot be read shows no mistake
-			if unknown.MatchString(line) {
+		// What cannot be read shows no mistake.
+		follows := map[string]bool{} // by guest: the next line follows the echo
+		_ = v.eachLine(ctx, func(guest, line string) {
+			if follows[guest] && unknown.MatchString(line) {
 				v.doubt(verdict.Describe("load", s.Name, guest, "the console shows "+verdict.Quote(line)))
 			}
+			echo, _, _ := strings.Cut(scenario.Expand(s.Type, v.varsOf(guest)), "\n")
+			follows[guest] = strings.HasSuffix(line, echo) || follows[guest] && (line == "" || line[0] == '[') // [1] 42
 		})
 	}
 }
@@ -105,9 +120,9 @@ func loadsOf(runs []verdict.Load) (all []outcome.Load) {
 	for _, run := range runs {
 		i := slices.IndexFunc(all, func(l outcome.Load) bool { return l.Name == run.Name })
 		if i < 0 {
-			all = append(all, outcome.Load{Name: run.Name, Failure: run.Failure})
-		} else if all[i].Failure == "" {
-			all[i].Failure = run.Failure
+			all = append(all, outcome.Load{Name: run.Name, Failure: run.Failure, Pending: run.Pending})
+		} else {
+			all[i].Failure, all[i].Pending = cmp.Or(all[i].Failure, run.Failure), all[i].Pending || run.Pending
 		}
 	}
 	return all

@@ -30,7 +30,7 @@ func TestPhases_BeginWhenTheLoadIsAtWork(t *testing.T) {
 
 func TestPhases_CarryTheLoad(t *testing.T) {
 	w := withLogins(t)
-	w.faultless = map[string]string{"echo >>~/starts; sleep 600": "", "say begun": ""}
+	w.faultless = map[string]outcome.Load{"echo >>~/starts; sleep 600": {}, "say begun": {}}
 	w.want(pass, "", `
 load:
   - {in: a, run: 'echo >>~/starts; sleep 600', check: true}
@@ -56,8 +56,8 @@ func TestPhases_NeedEvidenceOfTheirLoad(t *testing.T) {
 		{fail, "exit status 3", "[{in: a, at: 50ms, run: exit 3, check: true}]" + ended, flip},
 		{open, "never seen at work", "[{in: a, run: sleep 600}]", "{kind: reset, guests: a, phase: 1}"},
 		{open, "never seen at work", "[{in: a, type: tpyo, expect: done}]", flip},
-		{open, `not shown "done"`, "[{in: a, type: tpyo, expect: done, timeout: 2s, check: true}]", flip},
-		{fail, `not shown "done"`, "[{in: a, type: tpyo, expect: done, timeout: 2s, check: true, overdue: fail}]", flip},
+		{open, `not shown "done"`, "[{in: a, type: tpyo, expect: done, timeout: 5s, check: true}]", flip},
+		{fail, `not shown "done"`, "[{in: a, type: tpyo, expect: done, timeout: 5s, check: true, overdue: fail}]", flip},
 	} {
 		t.Run(c.reason, func(t *testing.T) {
 			t.Parallel()
@@ -89,8 +89,8 @@ func TestPhases_HealOnlyByTheirOwnLines(t *testing.T) {
 
 func TestLoadAlone_WaitsOnlyForAnswers(t *testing.T) {
 	w := newWorld(t)
-	s := w.stage(passes + "plans: [{}]\nload: [{host: sleep 600}, {in: a, type: tpyo, expect: done, timeout: 1s}]")
-	got, err := trial.LoadAlone(50*time.Millisecond)(t.Context(), s, w.order(s))
+	s := w.stage(passes + "plans: [{}]\nload: [{host: sleep 600}, {in: a, type: tpyo, expect: done, timeout: 3s}]")
+	got, err := trial.LoadAlone(time.Millisecond)(t.Context(), s, w.order(s))
 	failures := map[string]bool{}
 	for _, l := range got.Loads {
 		failures[l.Name] = l.Failure != ""

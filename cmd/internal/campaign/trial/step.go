@@ -23,6 +23,7 @@ type result struct {
 	ran            bool // at least in part
 	late           bool // its time was up
 	halted         bool // the trial has ended it
+	booted         bool // a fault has taken the memory of its guest
 	reason, output string
 	begun          time.Time
 	took           time.Duration

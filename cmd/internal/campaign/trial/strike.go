@@ -41,6 +41,7 @@ func newStrike(f scenario.Fault) *strike {
 	var err error
 	s.Strike, err = f.Strike()
 	s.facts = verdict.Fault{Text: s.report.Text, Triggered: s.When != nil, Boots: s.boots()}
+	s.facts.After = time.Duration(s.Fault.GetAfterMs()) * time.Millisecond
 	s.facts.Lingers = s.Lasts() == 0 || s.boots()
 	s.fail(err)
 	return s

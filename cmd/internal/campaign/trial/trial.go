@@ -26,7 +26,7 @@ type Order struct {
 	Root   string // absolute; the trial's files are in a directory below it
 	Keep   bool   // keep evidence unless the trial passes
 
-	Faultless map[string]string // see verdict.Facts
+	Faultless map[string]outcome.Load // see verdict.Facts
 }
 
 // Way is a way to run a trial, such as Run.
@@ -195,8 +195,11 @@ func (c *course) judge(ctx context.Context) outcome.Trial {
 	}
 	works := func(s scenario.Step) bool { return !s.OnlyForbids() }
 	facts.Disturbed, facts.HasLoad = len(c.past) > 0, slices.ContainsFunc(c.File.Load, works)
-	facts.Faultless = o.Faultless
-	t.Verdict, t.Reason = verdict.Of(facts)
-	t.Unproven = verdict.Unproven(facts)
+	t.Rejudge = func(t *outcome.Trial, faultless map[string]outcome.Load) {
+		facts.Faultless = faultless
+		t.Verdict, t.Reason = verdict.Of(facts)
+		t.Unproven = verdict.Unproven(facts)
+	}
+	t.Rejudge(&t, o.Faultless)
 	return t
 }

@@ -208,10 +208,11 @@ func TestPowerCut_IsWatchedUnlessThePlanWatchesItsGuest(t *testing.T) {
 }
 
 func TestTypedLoad_IsNotOneThatTheShellRefuses(t *testing.T) {
+	const flip, typed = "{kind: flip, guests: a}", "heal: [{in: a, expect: '42$'}]\n"
 	w := newWorld(t)
-	w.print("a", "sh: ehco: not found\n")
-	w.want(pass, "", passes+"load: [{in: a, type: echo 42}]", "{kind: flip, guests: a}")
-	w.want(open, "ehco: not found", passes+"load: [{in: a, type: ehco 42}]", "{kind: flip, guests: a}")
+	w.print("a", "sh: echo: not found\n")
+	w.want(pass, "", passes+typed+"load: [{in: a, type: echo 42}]", flip)
+	newWorld(t).want(open, "ehco: not found", passes+typed+"load: [{in: a, type: ehco 42}]", flip)
 }
 
 func TestUntilCut_LooksForForbiddenLines(t *testing.T) {

@@ -40,7 +40,7 @@ type world struct {
 	op   api.OperatorClient
 	deaf bool // faults cannot be cleared
 
-	faultless map[string]string // for the order
+	faultless map[string]outcome.Load // for the order
 	planeDies bool
 
 	mu       sync.Mutex
@@ -168,6 +168,9 @@ func (w *world) Attach(stream attach.Stream) error {
 		output := "# " + line + "\r\n"
 		if said, says := strings.CutPrefix(line, "say "); says {
 			output += "\x1b[1m" + guest + ":\x1b[0m " + said + "\r\n"
+		}
+		if strings.HasPrefix(line, "ehco") {
+			output += "sh: ehco: not found\r\n"
 		}
 		w.print(guest, output)
 		err = stream.Send(&api.AttachReply{Data: []byte(output)})

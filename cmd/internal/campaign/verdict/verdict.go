@@ -24,8 +24,8 @@ type Facts struct {
 	// Doubts are further reasons why a pass would prove nothing, such as a cluster that has not healed.
 	Doubts []string
 
-	// Faultless has the loads that have also run without any fault, by name: their failure there, or "".
-	Faultless map[string]string
+	// Faultless has the loads that have also run without any fault, by name.
+	Faultless map[string]outcome.Load
 
 	HasLoad      bool // the file has one, although it may not have begun
 	Disturbed    bool // faults have preceded the trial
@@ -39,7 +39,7 @@ type Load struct {
 	Ran         bool   // at least in part
 	Failure     string // empty if it has succeeded, or was still at work when its time was up
 
-	Pending bool // nobody has waited for its result, so it may yet turn out to be broken
+	Pending bool // it was ended before it had a result, so it may yet turn out to be broken
 	Endless bool // nobody can see it end: To is only when it was typed
 }
 
@@ -48,6 +48,7 @@ type Fault struct {
 	Text     string
 	Problem  string // why it was not injected
 	From, To time.Duration
+	After    time.Duration // it strikes that long after From
 
 	Triggered bool // a console has shown its pattern, so somebody was at work
 	Lingers   bool // a load that comes after its end still meets its effect
@@ -71,8 +72,8 @@ func Of(f Facts) (outcome.Verdict, string) {
 	}
 	for _, l := range f.doubtedLoads() {
 		const neverSeen = "it was never seen at work: "
-		switch failure, tried := f.Faultless[l.Name]; {
-		case !tried:
+		switch failure := f.Faultless[l.Name].Failure; {
+		case !f.hasRunAlone(l):
 			return outcome.Inconclusive, Describe("load", l.Name, l.Guest, strings.TrimSuffix(neverSeen+l.Failure, ": "))
 		case failure != "":
 			return outcome.Inconclusive, Describe("load", l.Name, l.Guest, "it fails without faults, too: "+failure)
@@ -82,16 +83,23 @@ func Of(f Facts) (outcome.Verdict, string) {
 }
 
 // Unproven returns the loads that have not run without faults yet, if the verdict depends on that.
-func Unproven(f Facts) (names []string) {
+func Unproven(f Facts) (loads []outcome.Load) {
 	if v, _ := f.apartFromDoubtedLoads(); v != outcome.Pass {
 		return nil
 	}
 	for _, l := range f.doubtedLoads() {
-		if _, tried := f.Faultless[l.Name]; !tried {
-			names = append(names, l.Name)
+		if !f.hasRunAlone(l) {
+			loads = append(loads, outcome.Load{Name: l.Name, Failure: l.Failure, Pending: l.Pending})
 		}
 	}
-	return names
+	return loads
+}
+
+// hasRunAlone reports whether a run without faults says enough about a load. One that was cut short excuses no
+// failure.
+func (f Facts) hasRunAlone(l Load) bool {
+	alone, tried := f.Faultless[l.Name]
+	return tried && (l.Pending || !alone.Pending || alone.Failure != "")
 }
 
 // doubtedLoads returns those that are pending or have failed. A fault may be the cause, or they may be broken: even one
@@ -191,8 +199,9 @@ func (f Facts) lastsUntil(l Load, at time.Duration) bool {
 		return at <= l.To
 	}
 	return !slices.ContainsFunc(f.Faults, func(fault Fault) bool {
-		unheard := fault.From <= l.From && l.From < fault.To+deafTime
-		return fault.Boots && slices.Contains(fault.Targets, l.Guest) && (unheard || l.From < fault.From && fault.From < at)
+		down := fault.From + fault.After
+		unheard := down <= l.From && l.From < fault.To+deafTime
+		return fault.Boots && slices.Contains(fault.Targets, l.Guest) && (unheard || l.From < down && down < at)
 	})
 }
 

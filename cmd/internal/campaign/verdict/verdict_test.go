@@ -39,8 +39,10 @@ func TestOf(t *testing.T) {
 	triggered := func(f facts) { f.Faults[0].Triggered = true }
 	disturbed := func(f facts) { f.Disturbed = true }
 	alone := func(failure string) func(facts) {
-		return func(f facts) { f.Faultless = map[string]string{"write": failure} }
+		return func(f facts) { f.Faultless = map[string]outcome.Load{"write": {Failure: failure}} }
 	}
+	briefly := func(f facts) { f.Faultless = map[string]outcome.Load{"write": {Pending: true}} }
+	delayed := func(f facts) { f.Faults[0].After, f.Faults[0].To = 20, 30 }
 	pending := func(f facts) { f.Loads[0].Pending = true }
 	typed := func(f facts) { f.Loads[0].Guest, f.Loads[0].To, f.Loads[0].Endless = "a", 11, true }
 	boots := func(f facts) { f.Faults[0].Boots, f.Faults[0].Lingers = true, true }
@@ -70,12 +72,15 @@ func TestOf(t *testing.T) {
 		"which may be broken":           {[]change{breaks, noFaults, disturbed}, open, "never seen"},
 		"a broken load, a failed check": {[]change{breaks, fails}, fail, "audit"},
 
-		"a load without a result": {[]change{pending}, open, "never seen at work"},
-		"that works alone":        {[]change{pending, alone("")}, pass, ""},
-		"a typed load":            {[]change{typed, again}, pass, ""},
-		"that a boot ends":        {[]change{typed, boots}, pass, ""},
-		"before another fault":    {[]change{typed, boots, again}, open, `"later": no load was at work`},
-		"typed during a boot":     {[]change{typed, boots, early}, open, "no load was at work"},
+		"a load without a result":  {[]change{pending}, open, "never seen at work"},
+		"that works alone":         {[]change{pending, alone("")}, pass, ""},
+		"if only for a while":      {[]change{pending, briefly}, pass, ""},
+		"which excuses no failure": {[]change{struck, briefly}, open, "never seen"},
+		"typed before a late cut":  {[]change{typed, boots, early, delayed}, pass, ""},
+		"a typed load":             {[]change{typed, again}, pass, ""},
+		"that a boot ends":         {[]change{typed, boots}, pass, ""},
+		"before another fault":     {[]change{typed, boots, again}, open, `"later": no load was at work`},
+		"typed during a boot":      {[]change{typed, boots, early}, open, "no load was at work"},
 
 		"a fault after the load":       {[]change{late}, open, "no load was at work"},
 		"a reset after the load":       {[]change{late, lingers}, open, "no load was at work"},
@@ -106,7 +111,7 @@ func TestOf(t *testing.T) {
 			t.Errorf("%s: %s, %q; want %s, %q", name, got, why, tc.want, tc.says)
 		}
 		if names := verdict.Unproven(f); (len(names) > 0) != strings.Contains(tc.says, "never seen") {
-			t.Errorf("%s: the verdict depends on a run of %q without faults", name, names)
+			t.Errorf("%s: the verdict depends on a run of %v without faults", name, names)
 		}
 	}
 }
