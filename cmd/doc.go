@@ -8,6 +8,7 @@
 //	campaign    series of trials with faults, from one checkpoint
 //	bench       what checkpoints cost on a site
 //	repo        a repository, without a coordinator
+//	container   images of containers, and their cache
 //	batch       batch jobs: hooks and job scripts
 //	machine     this machine and its certificates
 //	setup       the first configuration of a machine

@@ -12,6 +12,7 @@ import (
 	"fermata/cmd/internal/bench"
 	"fermata/cmd/internal/campaign"
 	"fermata/cmd/internal/cluster"
+	"fermata/cmd/internal/container"
 	"fermata/cmd/internal/daemon"
 	"fermata/cmd/internal/machine"
 	"fermata/cmd/internal/monitor"
@@ -35,6 +36,7 @@ Flags override these environment variables:
   FERMATA_REPOSITORY              repository directory
   FERMATA_REPOSITORY_KEY_FILE     file with the repository's key
   FERMATA_REPOSITORY_KEY_COMMAND  command that prints the repository's key
+  FERMATA_CONTAINER_CACHE         cache of container images
   FERMATA_TRACES                  endpoint of an OpenTelemetry collector
 
 Without flags and variables, Fermata reads the files of this machine in
@@ -138,7 +140,7 @@ func newRootCommand(env *app.Env) *cobra.Command {
 	op.Remote.AddFlags(root.PersistentFlags())
 	inGroup(root, groupOperate, cluster.Commands(op, repo.CheckpointCommands(op)...)...)
 	inGroup(root, groupOperate, node.Command(op), campaign.Command(op), bench.Command(op))
-	inGroup(root, groupOperate, repo.ImageCommand(op, cluster.CheckpointFlushed), repo.Command(op))
+	inGroup(root, groupOperate, repo.ImageCommand(op, cluster.CheckpointFlushed), container.Command(op), repo.Command(op))
 	monitor.Trace(env, root.Commands()...)
 	inGroup(root, groupBatch, batch.Commands(op)...)
 	inGroup(root, groupMachine, setup.Command(env))

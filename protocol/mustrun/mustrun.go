@@ -48,6 +48,7 @@ const (
 	SSH        Tier = "ssh"         // ssh, scp, sshd and rsync in PATH
 	Prometheus Tier = "prometheus"  // prometheus, promtool and curl in PATH
 	Browser    Tier = "browser"     // chromium and chromedriver in PATH
+	Containers Tier = "containers"  // umoci, skopeo and docker-registry in PATH
 	OVMF       Tier = "ovmf"        // UEFI firmware for guests, see OVMFCode
 	GuestImage Tier = "guest-image" // a kernel and an initrd to boot, see GuestDir
 )
@@ -56,7 +57,7 @@ const (
 func Tiers() []Tier {
 	return []Tier{
 		Root, QEMU, KVM, HugePages, UFFD, KSM, Swap, GuardPages, AVX, NetNS, FUSE, Loop, Gluster, Etcd, Slurm, Libvirt,
-		Cgroup, Tools, Site, SSH, Prometheus, Browser, OVMF, GuestImage,
+		Cgroup, Tools, Site, SSH, Prometheus, Browser, Containers, OVMF, GuestImage,
 	}
 }
 

@@ -49,6 +49,8 @@ func probe(tier Tier) error {
 		return inPath("ssh", "scp", "sshd", "rsync")
 	case Prometheus:
 		return inPath("prometheus", "promtool", "curl")
+	case Containers:
+		return inPath("umoci", "skopeo", "docker-registry")
 	case Browser:
 		return inPath("chromium", "chromedriver")
 	case Site:

@@ -1,0 +1,253 @@
+// Package cache keeps the file systems of container images, so that each is converted once. It removes none that is
+// whole, because checkpoints may depend on it.
+//
+// The cache is a directory that all nodes share. Each user has a private one in it, named by the user's ID, with these:
+//
+//	NAME/root           the file system
+//	NAME/image.json     its description, whose SHA-256 is NAME; so a path never gets other bytes
+//	source-IDENTITY     a symbolic link to NAME
+//	.lock-IDENTITY      lets one process convert, while the others wait
+//	.new-IDENTITY-…     becomes NAME by a rename
+//
+// Only speed depends on the locks, because some file systems keep them for each node, or have none.
+package cache
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"fermata/cmd/internal/container/source"
+	"fermata/internal/atomicfile"
+	"fermata/protocol/fault"
+	"fermata/protocol/wait"
+)
+
+const (
+	rootFile, descriptionFile = "root", "image.json"
+	lockPrefix, newPrefix     = ".lock-", ".new-"
+	sourcePrefix              = "source-"
+
+	// abandoned is the age at which the unfinished work of another node is removed.
+	abandoned = 48 * time.Hour
+)
+
+// Entry is an image in the cache.
+type Entry struct {
+	source.Root
+	SizeBytes int64  `json:"size_bytes"`
+	SHA256    string `json:"sha256"` // of its file system
+	Path      string `json:"-"`      // of its file system
+}
+
+// Cache is the path of a user's private directory.
+type Cache string
+
+// Open returns the directory of this process's user in a shared one, and creates it if need be.
+func Open(shared string) (Cache, error) {
+	dir := filepath.Join(shared, strconv.Itoa(os.Geteuid()))
+	switch err := os.Mkdir(dir, 0o700); {
+	case errors.Is(err, fs.ErrNotExist):
+		return "", fault.Wrap(fault.NotFound, err, "the cache is missing")
+	case errors.Is(err, fs.ErrPermission):
+		return "", fault.WithHint(fault.Wrap(fault.Denied, err, ""), "give the cache the mode 1777, or make that directory")
+	case err != nil && !errors.Is(err, fs.ErrExist):
+		return "", err
+	}
+	var above, st unix.Stat_t
+	if err := errors.Join(unix.Stat(shared, &above), unix.Lstat(dir, &st)); err != nil {
+		return "", fmt.Errorf("look at %s: %w", dir, err)
+	}
+	switch {
+	case above.Uid != 0 && int(above.Uid) != os.Geteuid():
+		return "", fault.New(fault.Denied, "the owner of %s could replace what is in it; it must be root's or yours", shared)
+	case above.Mode&0o022 != 0 && above.Mode&unix.S_ISVTX == 0:
+		return "", fault.New(fault.Denied, "other users could replace what is in %s; give it the mode 1777", shared)
+	case st.Mode&unix.S_IFMT != unix.S_IFDIR || int(st.Uid) != os.Geteuid() || st.Mode&0o077 != 0:
+		return "", fault.New(fault.Denied, "%s must be a directory of yours with the mode 700", dir)
+	}
+	return Cache(dir), nil
+}
+
+func (c Cache) path(names ...string) string {
+	return filepath.Join(append([]string{string(c)}, names...)...)
+}
+
+// Get returns the entry of an image, and converts that if it is missing. It calls waits if another process does so.
+func (c Cache) Get(ctx context.Context, image source.Image, p source.Progress, waits func()) (Entry, error) {
+	identity := image.Identity()
+	if e, err := c.find(identity); !errors.Is(err, fs.ErrNotExist) {
+		return e, err
+	}
+	lock, locked, err := c.lock(ctx, identity, waits)
+	if err != nil {
+		return Entry{}, err
+	}
+	defer func() { _ = lock.Close() }() // it has no content
+	host, err := os.Hostname()
+	if err != nil {
+		return Entry{}, err
+	}
+	own := newPrefix + identity + "-" + host + "+"
+	c.sweep(own, locked) // reading the directory also makes NFS forget that a name was missing
+	if e, err := c.find(identity); !errors.Is(err, fs.ErrNotExist) {
+		return e, err
+	}
+	if err := c.add(ctx, own, image, p); err != nil {
+		return Entry{}, err
+	}
+	return c.find(identity)
+}
+
+// find returns fs.ErrNotExist if a part of the entry is missing, as after the purge of a scratch file system.
+func (c Cache) find(identity string) (e Entry, err error) {
+	name, err := os.Readlink(c.path(sourcePrefix + identity))
+	if err != nil {
+		return e, err
+	}
+	description, err := os.ReadFile(c.path(name, descriptionFile))
+	if err != nil {
+		return e, err
+	}
+	if nameOf(description) != name || json.Unmarshal(description, &e) != nil {
+		return e, c.damaged(name)
+	}
+	e.Path = c.path(name, rootFile)
+	info, err := os.Stat(e.Path)
+	if err == nil && info.Size() != e.SizeBytes {
+		err = c.damaged(name)
+	}
+	return e, err
+}
+
+func nameOf(description []byte) string { return fmt.Sprintf("%x", sha256.Sum256(description)) }
+
+func (c Cache) damaged(name string) error {
+	return fault.WithHint(fault.New(fault.Corrupt, "%s is damaged", c.path(name)), "remove it")
+}
+
+// lock returns the file that holds the lock. locked is false if the file system has none.
+func (c Cache) lock(ctx context.Context, identity string, waits func()) (f *os.File, locked bool, err error) {
+	if f, err = os.OpenFile(c.path(lockPrefix+identity), os.O_RDWR|os.O_CREATE, 0o600); err != nil {
+		return nil, false, err
+	}
+	tell := sync.OnceFunc(waits)
+	if err := wait.Backoff(ctx, 20*time.Millisecond, time.Second, func() (bool, error) {
+		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
+		busy := errors.Is(err, unix.EWOULDBLOCK)
+		if locked = err == nil; busy {
+			tell()
+		}
+		return !busy, nil
+	}); err != nil {
+		return nil, false, errors.Join(err, f.Close())
+	}
+	return f, locked, nil
+}
+
+// sweep removes the work of processes that have died. With the lock, that is all whose name begins with own.
+func (c Cache) sweep(own string, locked bool) {
+	entries, _ := os.ReadDir(string(c)) // the next conversion tries again
+	for _, e := range entries {
+		if !strings.HasPrefix(e.Name(), newPrefix) {
+			continue
+		}
+		info, err := e.Info()
+		if locked && strings.HasPrefix(e.Name(), own) || err == nil && time.Since(info.ModTime()) > abandoned {
+			_ = os.RemoveAll(c.path(e.Name()))
+		}
+	}
+}
+
+// add converts an image in a new directory, whose name begins with prefix.
+func (c Cache) add(ctx context.Context, prefix string, image source.Image, p source.Progress) (err error) {
+	dir, err := os.MkdirTemp(string(c), prefix)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	entry, link := filepath.Join(dir, "entry"), filepath.Join(dir, "link")
+	if err := os.Mkdir(entry, 0o700); err != nil {
+		return err
+	}
+	name, err := convert(ctx, entry, image, p)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(os.Symlink(name, link), c.publish(entry, name)); err != nil {
+		return err
+	}
+	if err := os.Rename(link, c.path(sourcePrefix+image.Identity())); err != nil {
+		return err
+	}
+	return atomicfile.SyncDir(string(c))
+}
+
+// publish makes a directory the entry with a name. Of one that exists, it only adds the missing files, because guests
+// may be using the others.
+func (c Cache) publish(dir, name string) error {
+	if err := os.Rename(dir, c.path(name)); !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	for _, file := range []string{rootFile, descriptionFile} {
+		if err := os.Link(filepath.Join(dir, file), c.path(name, file)); err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
+	}
+	return atomicfile.SyncDir(c.path(name))
+}
+
+// convert writes the files of an entry to a directory, makes them durable, and returns its name.
+func convert(ctx context.Context, dir string, image source.Image, p source.Progress) (name string, err error) {
+	root, err := os.OpenFile(filepath.Join(dir, rootFile), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o400)
+	if err != nil {
+		return "", err
+	}
+	defer func() { err = errors.Join(err, root.Close()) }()
+	scratch, err := os.CreateTemp(dir, "scratch")
+	if err != nil {
+		return "", err
+	}
+	var e Entry
+	e.Root, err = image.Write(ctx, root, scratch, p)
+	if err := errors.Join(err, scratch.Close(), os.Remove(scratch.Name())); err != nil {
+		return "", err
+	}
+	if err := errors.Join(e.measure(ctx, root, p), root.Sync()); err != nil {
+		return "", err
+	}
+	description, err := json.Marshal(e)
+	if err == nil {
+		err = atomicfile.Write(filepath.Join(dir, descriptionFile), description, atomicfile.Options{Mode: 0o400, Sync: true})
+	}
+	return nameOf(description), errors.Join(err, atomicfile.SyncDir(dir))
+}
+
+// measure sets the size and the digest of the file system.
+func (e *Entry) measure(ctx context.Context, root *os.File, p source.Progress) (err error) {
+	if e.SizeBytes, err = root.Seek(0, io.SeekEnd); err != nil {
+		return err
+	}
+	const step = 64 << 20
+	sum, buffer := sha256.New(), make([]byte, 1<<20)
+	for done := int64(0); done < e.SizeBytes && err == nil; done += step {
+		p("hash", done, e.SizeBytes)
+		_, err = io.CopyBuffer(sum, io.NewSectionReader(root, done, step), buffer)
+		err = cmp.Or(err, ctx.Err())
+	}
+	e.SHA256 = fmt.Sprintf("%x", sum.Sum(nil))
+	return err
+}

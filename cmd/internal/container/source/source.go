@@ -1,0 +1,142 @@
+// Package source reads container images: a SIF, an OCI layout or archive, the output of "docker save", or a registry.
+// It writes each as one read-only file system.
+package source
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+)
+
+// architecture is that of guests, as Go and OCI name it.
+const architecture = "amd64"
+
+// Process says how the program of an image is started. A SIF has none, because it keeps that in its files.
+type Process struct {
+	Entrypoint []string `json:"entrypoint,omitempty"`
+	Command    []string `json:"command,omitempty"`
+	Env        []string `json:"env,omitempty"`
+	User       string   `json:"user,omitempty"`
+	Dir        string   `json:"dir,omitempty"`
+}
+
+// Root describes the file system of an image.
+type Root struct {
+	Digest     string  `json:"digest"`      // in hexadecimal: the SHA-256 of its configuration, or of a SIF's partition
+	FileSystem string  `json:"file_system"` // erofs or squashfs
+	Process    Process `json:"process"`
+}
+
+// Progress learns how many bytes of a step are done.
+type Progress func(step string, done, total int64)
+
+// Image is an open image that has passed all checks that are quick.
+type Image interface {
+	// Identity is the same for two images only if their Roots are. It is a SHA-256 in hexadecimal.
+	Identity() string
+	// Write writes the file system to an empty file. It may use the empty file scratch.
+	Write(ctx context.Context, to, scratch *os.File, p Progress) (Root, error)
+	io.Closer
+}
+
+// Open opens the image that a user has named: by a path, or as skopeo and Apptainer do. ctx also ends later requests
+// to a registry.
+func Open(ctx context.Context, name string, getenv func(string) string) (Image, error) {
+	scheme, rest, _ := strings.Cut(name, ":")
+	if _, err := os.Stat(name); err == nil || rest == "" {
+		return openPath(name, "")
+	}
+	rest, isURL := strings.CutPrefix(rest, "//")
+	switch {
+	case scheme == "docker":
+		return openRegistry(ctx, rest, getenv)
+	case slices.Contains([]string{"oci", "oci-archive", "docker-archive"}, scheme):
+		path, tag, _ := strings.Cut(rest, ":")
+		return openPath(path, tag)
+	case isURL || scheme == "docker-daemon":
+		return nil, fault.WithHint(fault.New(fault.Invalid, "images from %s cannot be read", text.Shown(scheme)),
+			"save it as a file first, as with apptainer pull or docker save")
+	}
+	return openPath(name, "")
+}
+
+// openPath goes by the content. tag chooses among several images.
+func openPath(path, tag string) (image Image, err error) {
+	info, err := os.Stat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, fault.WithHint(fault.Wrap(fault.NotFound, err, ""), "for an image in a registry, write docker://NAME")
+	case err != nil:
+		return nil, err
+	case info.IsDir():
+		return openLocal(directory(path), tag)
+	case !info.Mode().IsRegular():
+		return nil, fault.New(fault.Invalid, "it is no regular file; save it as one")
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, f.Close())
+		}
+	}()
+	head := make([]byte, 512)
+	if _, err := f.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	switch {
+	case isSIF(head):
+		return openSIF(f, head)
+	case bytes.HasPrefix(head[257:], []byte("ustar")):
+		a, err := openArchive(f)
+		if err != nil {
+			return nil, err
+		}
+		return openLocal(a, tag)
+	case bytes.HasPrefix(head, gzipMagic) || bytes.HasPrefix(head, zstdMagic):
+		return nil, fault.New(fault.Invalid, "it is compressed as a whole; unpack it first, as with gunzip")
+	}
+	return nil, errNoImage
+}
+
+var errNoImage = fault.New(fault.Invalid, `it is no SIF, no OCI layout or archive, and no output of "docker save"`)
+
+func wantArchitecture(system, is string) error {
+	if system == "linux" && is == architecture {
+		return nil
+	}
+	return fault.New(fault.Mismatch, "it is for %s, but guests run linux/%s", text.Shown(text.Clip(system+"/"+is, 200)),
+		architecture)
+}
+
+var errEncrypted = fault.New(fault.Invalid, "it is encrypted; give an image that is not")
+
+// watched reports how much has been read, and ends with ctx.
+type watched struct {
+	ctx  context.Context
+	from io.Reader
+	tell func(bytes int)
+	err  error // the last one of ctx or from, apart from the end
+}
+
+// Read implements io.Reader.
+func (w *watched) Read(p []byte) (n int, err error) {
+	if err = w.ctx.Err(); err == nil {
+		n, err = w.from.Read(p)
+		w.tell(n)
+	}
+	if err != nil && !errors.Is(err, io.EOF) {
+		w.err = err
+	}
+	return n, err
+}

@@ -1,0 +1,239 @@
+package source
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/apptainer/sif/v2/pkg/sif"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"fermata/cmd/internal/container/imagetest"
+	"fermata/protocol/fault"
+)
+
+var (
+	must   = imagetest.Must
+	solver = imagetest.Layer("solve=" + strings.Repeat("program", 1000))
+)
+
+// convert returns the file system of an image. quick says that Open has refused it.
+func convert(t *testing.T, name string) (root Root, content []byte, quick bool, _ error) {
+	image, err := Open(t.Context(), name, func(string) string { return "" })
+	if err != nil {
+		return root, nil, true, err
+	}
+	defer func() { must(t, image.Close()) }()
+	var files [2]*os.File
+	for i := range files {
+		files[i], err = os.Create(filepath.Join(t.TempDir(), "file"))
+		must(t, err)
+		defer func() { must(t, files[i].Close()) }()
+	}
+	if root, err = image.Write(t.Context(), files[0], files[1], func(string, int64, int64) {}); err != nil {
+		return root, nil, false, err
+	}
+	content, err = os.ReadFile(files[0].Name())
+	return root, content, false, err
+}
+
+func archiveOf(t *testing.T, dir string) string {
+	path := filepath.Join(t.TempDir(), "image.tar")
+	must(t, exec.CommandContext(t.Context(), "tar", "-C", dir, "-cf", path, ".").Run())
+	return path
+}
+
+func indexOf(l *imagetest.Layout, architectures ...string) v1.Descriptor {
+	index := v1.IndexManifest{SchemaVersion: 2}
+	for _, a := range architectures {
+		d := imagetest.Document(l, types.OCIManifestSchema1, l.Image(a, types.OCILayer, solver))
+		d.Platform = &v1.Platform{OS: "linux", Architecture: a}
+		index.Manifests = append(index.Manifests, d)
+	}
+	return imagetest.Document(l, types.OCIImageIndex, index)
+}
+
+func TestOpen_GivesTheSameBytesForEachForm(t *testing.T) {
+	l := imagetest.NewLayout(t)
+	m := l.Add("gzip", solver)
+	want, content, _, err := convert(t, l.Dir)
+	if must(t, err); want.Digest != m.Config.Digest.Hex || !slices.Equal(want.Process.Entrypoint, []string{"/solve"}) {
+		t.Fatalf("%+v", want)
+	}
+	for tag, kind := range map[string]types.MediaType{"zstd": types.OCILayerZStd, "plain": types.OCIUncompressedLayer} {
+		l.Tag(tag, imagetest.Document(l, types.OCIManifestSchema1, l.Image("amd64", kind, solver)))
+	}
+	l.Tag("both", indexOf(l, "arm64", "amd64"))
+	for _, name := range []string{
+		"oci:" + l.Dir + ":zstd", "oci://" + l.Dir + ":plain", "oci:" + l.Dir + ":both",
+		"oci-archive:" + archiveOf(t, l.Dir) + ":gzip",
+	} {
+		if root, got, _, err := convert(t, name); err != nil || root.Digest != want.Digest || !bytes.Equal(got, content) {
+			t.Errorf("%s: %+v, %v; it differs from %+v", name, root, err, want)
+		}
+	}
+}
+
+func TestOpen_CopiesThePartitionOfASIF(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "a:b.sif")
+	imagetest.WriteSIF(t, path, sif.FsSquash, "amd64", "hsqs and more")
+	root, content, _, err := convert(t, path)
+	if err != nil || root.FileSystem != "squashfs" || len(content) != 4096 || !bytes.HasPrefix(content, []byte("hsqs")) {
+		t.Errorf("%+v, %d bytes, %v", root, len(content), err)
+	}
+	image, err := Open(t.Context(), path, nil)
+	must(t, err)
+	defer func() { must(t, image.Close()) }()
+	imagetest.WriteSIF(t, path, sif.FsSquash, "amd64", "hsqs, rebuilt")
+	to, err := os.Create(path + ".copy")
+	must(t, err)
+	_, err = image.Write(t.Context(), to, nil, func(string, int64, int64) {})
+	if must(t, to.Close()); fault.ClassOf(err) != fault.Busy {
+		t.Errorf("a SIF that was rebuilt meanwhile: %v", err)
+	}
+}
+
+func TestOpen_Refuses(t *testing.T) {
+	file := func(content string) string {
+		path := filepath.Join(t.TempDir(), "image")
+		must(t, os.WriteFile(path, []byte(content), 0o600))
+		return path
+	}
+	aSIF := func(kind sif.FSType, architecture string) string {
+		path := file("")
+		imagetest.WriteSIF(t, path, kind, architecture, strings.Repeat("hsqs", 1000))
+		return path
+	}
+	shorter := func(path string, by int64) string {
+		info, err := os.Stat(path)
+		must(t, err)
+		must(t, os.Truncate(path, info.Size()-by))
+		return path
+	}
+	changed := func(change func(*imagetest.Layout, *v1.Manifest)) string {
+		l := imagetest.NewLayout(t)
+		m := l.Image("amd64", types.OCIUncompressedLayer, solver)
+		change(l, &m)
+		l.Tag("a", imagetest.Document(l, m.MediaType, m))
+		return l.Dir
+	}
+	type (
+		layout   = *imagetest.Layout
+		manifest = *v1.Manifest
+	)
+	sound := changed(func(layout, manifest) {})
+	spoilt := func(at int64, with string) string {
+		path := aSIF(sif.FsSquash, "amd64")
+		data, err := os.ReadFile(path)
+		if must(t, err); at < 0 {
+			at = int64(bytes.Index(data, []byte("hsqs")))
+		}
+		copy(data[at:], with)
+		return file(string(data))
+	}
+	foreign := imagetest.NewLayout(t)
+	foreign.Tag("a", indexOf(foreign, "arm64", "riscv64"))
+	for _, c := range []struct {
+		class      fault.Class
+		says, name string
+	}{
+		{fault.NotFound, "no such file", "debian:12"},
+		{fault.Invalid, "from library", "library://debian"},
+		{fault.Invalid, "is no SIF", file("<html>")},
+		{fault.Invalid, "is no SIF", t.TempDir()},
+		{fault.Invalid, "gunzip", file("\x1f\x8b")},
+		{fault.Invalid, "no regular file", os.DevNull},
+		{fault.Mismatch, "linux/arm64", aSIF(sif.FsSquash, "arm64")},
+		{fault.Invalid, "encrypted", aSIF(sif.FsEncryptedSquashfs, "amd64")},
+		{fault.Invalid, "not Squashfs", aSIF(sif.FsExt3, "amd64")},
+		{fault.Corrupt, "truncated", shorter(aSIF(sif.FsSquash, "amd64"), 1)},
+		{fault.Corrupt, "truncated", shorter(aSIF(sif.FsSquash, "amd64"), 20_000)},
+		{fault.Corrupt, "truncated", shorter(archiveOf(t, sound), 12_000+77)},
+		{fault.Corrupt, "header is damaged", spoilt(96, strings.Repeat("\xff", 16))},
+		{fault.Corrupt, "file system is damaged", spoilt(-1, "\x00")},
+		{fault.NotFound, "no image b", "oci:" + sound + ":b"},
+		{fault.Mismatch, "linux/arm64, linux/riscv64", foreign.Dir},
+		{fault.Mismatch, "linux/arm64", changed(func(l layout, m manifest) { *m = l.Image("arm64", types.OCILayer) })},
+		{fault.Invalid, "several images", changed(func(l layout, _ manifest) { l.Add("b") })},
+		{fault.Invalid, "encrypted", changed(func(_ layout, m manifest) { m.Layers[0].MediaType += "+encrypted" })},
+		{fault.Invalid, "no container image", changed(func(_ layout, m manifest) { m.Config.MediaType = "a/chart" })},
+		{fault.Corrupt, "truncated", changed(func(l layout, m manifest) { shorter(l.Path(m.Layers[0]), 1) })},
+		{fault.Corrupt, "is missing", changed(func(l layout, m manifest) { must(t, os.Remove(l.Path(m.Layers[0]))) })},
+		{fault.Corrupt, "0 layers", changed(func(_ layout, m manifest) { m.Layers = nil })},
+		{fault.Invalid, "more than 256", changed(func(l layout, m manifest) {
+			m.Layers[0].Size = 1 << 40
+			must(t, os.Truncate(l.Path(m.Layers[0]), m.Layers[0].Size))
+		})},
+	} {
+		_, _, quick, err := convert(t, c.name)
+		if fault.ClassOf(err) != c.class || !strings.Contains(fmt.Sprint(err), c.says) || !quick {
+			t.Errorf("%v (%s, at once: %t), want %s and %q", err, fault.ClassOf(err), quick, c.class, c.says)
+		}
+	}
+}
+
+func TestWrite_NoticesADamagedLayer(t *testing.T) {
+	for _, kind := range []types.MediaType{types.OCIUncompressedLayer, types.OCILayer, types.OCILayerZStd} {
+		l := imagetest.NewLayout(t)
+		m := l.Image("amd64", kind, solver)
+		l.Tag("a", imagetest.Document(l, m.MediaType, m))
+		data, err := os.ReadFile(l.Path(m.Layers[0]))
+		must(t, err)
+		data[len(data)/2] ^= 1
+		must(t, os.WriteFile(l.Path(m.Layers[0]), data, 0o600))
+		if _, _, _, err := convert(t, l.Dir); fault.ClassOf(err) != fault.Corrupt {
+			t.Errorf("%s: %v", kind, err)
+		}
+	}
+}
+
+// A connection that breaks says nothing about the image.
+func TestWrite_BlamesNoLayerThatItCouldNotRead(t *testing.T) {
+	l := imagetest.NewLayout(t)
+	m := l.Add("a", solver)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		for _, d := range []v1.Descriptor{l.Index.Manifests[0], m.Config, m.Layers[0]} {
+			data, _ := os.ReadFile(l.Path(d))
+			if d.MediaType == m.MediaType && strings.HasSuffix(r.URL.Path, "/a") || strings.HasSuffix(r.URL.Path, d.Digest.Hex) {
+				w.Header().Set("Content-Length", fmt.Sprint(len(data)))
+				if w.Header().Set("Content-Type", string(d.MediaType)); d.MediaType == types.OCILayer {
+					data = data[:len(data)/2]
+				}
+				_, _ = w.Write(data)
+			}
+		}
+	}))
+	defer server.Close()
+	_, _, quick, err := convert(t, "docker://"+server.Listener.Addr().String()+"/solver:a")
+	if fault.ClassOf(err) != fault.Unavailable || quick {
+		t.Errorf("%v (%s, at once: %t)", err, fault.ClassOf(err), quick)
+	}
+}
+
+func TestOpen_FollowsNoRedirectForEver(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.Contains(r.URL.Path, "manifests") {
+			http.Redirect(w, r, r.URL.Path, http.StatusFound)
+		}
+	}))
+	defer server.Close()
+	_, _, _, err := convert(t, "docker://"+server.Listener.Addr().String()+"/solver")
+	if !strings.Contains(fmt.Sprint(err), "redirects") {
+		t.Error(err)
+	}
+}
+
+func TestOnlyTLS_SendsNothingInPlain(t *testing.T) {
+	// Without a transport below it, a request that passed would end in a panic, and not on a network.
+	if _, err := (onlyTLS{}).RoundTrip(httptest.NewRequest(http.MethodGet, "http://10.1.2.3/v2/", nil)); err == nil {
+		t.Error("a request has passed")
+	}
+}
