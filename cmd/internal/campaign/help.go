@@ -74,10 +74,10 @@ on the host, those that it prints.
 A trial fails if a check fails or a guest crashes. It passes only if the load
 was at work during each fault and did not fail before the first, each fault had
 an effect on each of its "guests", all steps ran, and no guest ended unplanned.
-Otherwise it is inconclusive, as it always is if a node is lost. A load that fails
-after a fault must work without faults; the campaign tries that once, under a
-number of its own. A "wait" in the load stands for work that goes on in the
-background, and so does "type" without "expect"; let "sometimes" prove that.
+Otherwise it is inconclusive, as it always is if a node is lost. A load that
+fails after a fault must work without faults; the campaign tries that once,
+under a number of its own. A "wait" in the load stands for work that goes on in
+the background, and so does "type" without "expect"; let "sometimes" prove that.
 The state repeats, but the future does not: the same plan may have different
 verdicts.`
 
