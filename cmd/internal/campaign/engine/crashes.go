@@ -171,7 +171,7 @@ type instant struct {
 func (in *instant) reach(ctx context.Context, p scenario.Plan) (err error) {
 	for again := true; again && err == nil; {
 		last, _ := in.Results.Last()
-		o := trial.Order{Number: last + 1, Plan: p, Root: in.Results.Path, Keep: true, Faultless: in.faultless.loads}
+		o := trial.Order{Number: last + 1, Plan: p, Root: in.Results.Path, Keep: true, Faultless: in.faultless.known()}
 		in.cut, err = in.still.runAs(ctx, trial.UntilCut(in.number, &in.at), in.Results.State.Checkpoint, o)
 		if err != nil || in.cut.Verdict == outcome.Pass {
 			return err

@@ -65,6 +65,11 @@ func (e *Engine) lane() *lane {
 	}
 }
 
+// dirOf returns the directory of a trial's files. What precedes all trials has the number 0.
+func (e *Engine) dirOf(trial int) string {
+	return filepath.Join(e.Results.Path, "trials", fmt.Sprint(trial))
+}
+
 // Prepare makes sure that there is a checkpoint to start from, and that the faults can be injected there. It removes
 // what earlier commands have left running.
 func (e *Engine) Prepare(ctx context.Context) error {
@@ -129,7 +134,7 @@ func (e *Engine) boot(ctx context.Context) error {
 		return errors.Join(err, remove(ctx, e.Operator, state.Cluster))
 	}
 	stage := e.stage(state.Cluster, scenario.GuestsOf(s), s.OnFabric())
-	dir := filepath.Join(e.Results.Path, "trials", "0")
+	dir := e.dirOf(0)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"slices"
 
 	"fermata/cmd/internal/campaign/outcome"
@@ -82,7 +81,7 @@ func (e *Engine) signFirst(ctx context.Context, l *lane) (err error) {
 	if last, _ := e.Results.Last(); last > 0 || e.File.HasSpec() || len(e.File.Explore.Probes) == 0 {
 		return nil
 	}
-	dir := filepath.Join(e.Results.Path, "trials", "0")
+	dir := e.dirOf(0)
 	if err := errors.Join(os.MkdirAll(dir, 0o700), l.start(ctx, state.Checkpoint)); err != nil {
 		return err
 	}

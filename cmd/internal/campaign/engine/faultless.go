@@ -2,9 +2,8 @@ package engine
 
 import (
 	"context"
-	"fmt"
+	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -23,10 +22,18 @@ type faultless struct {
 	loads map[string]outcome.Load // by name; guarded by mu
 }
 
+// known spares a trial from keeping evidence that prove would only delete.
+func (f *faultless) known() map[string]outcome.Load {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return maps.Clone(f.loads)
+}
+
 // try runs a trial. If all that a pass lacks is evidence that the load works at all, it gets that.
 func (e *Engine) try(
 	ctx context.Context, l *lane, way trial.Way, checkpoint string, o trial.Order,
 ) (outcome.Trial, error) {
+	o.Faultless = e.faultless.known()
 	t, err := l.runAs(ctx, way, checkpoint, o)
 	if err == nil {
 		_, err = e.prove(ctx, l, &t)
@@ -83,6 +90,4 @@ func (e *Engine) runLoad(ctx context.Context, l *lane, of outcome.Trial) error {
 	return e.store(t)
 }
 
-func (e *Engine) dropFiles(trial int) error {
-	return os.RemoveAll(filepath.Join(e.Results.Path, "trials", fmt.Sprint(trial)))
-}
+func (e *Engine) dropFiles(trial int) error { return os.RemoveAll(e.dirOf(trial)) }

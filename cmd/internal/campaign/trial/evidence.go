@@ -81,7 +81,7 @@ func (v *visit) trace(ctx context.Context, network string, to io.Writer) error {
 	}
 	switch {
 	case ctx.Err() == nil && !errors.Is(err, io.EOF):
-		if fault.ClassOf(err) == fault.Unavailable { // nothing else tells of a data plane that was replaced after its death
+		if fault.ClassOf(err) == fault.Unavailable { // only a broken capture shows that a data plane has died
 			v.lose(oneLine(fmt.Sprintf("network %s may have lost frames, because its capture has ended: %v", network, err)))
 		}
 		return err

@@ -29,6 +29,9 @@ const (
 	maxText    = 512 << 20 // bytes of paths, targets and attributes, which stay in memory
 )
 
+// ErrTooLarge refuses an image beyond MaxBytes.
+var ErrTooLarge = fault.New(fault.Invalid, "the image has more than %s", text.Bytes(int64(MaxBytes)))
+
 // The limits of Linux, and of EROFS.
 const (
 	maxName, maxPath, maxLinks = 255, 4095, 40
@@ -254,7 +257,7 @@ func (t *Tree) inodeOf(h *tar.Header, content io.Reader) (*inode, error) {
 		file.mode, file.device = file.mode|fs.ModeDevice, uint32(h.Devminor&0xff|h.Devmajor<<8|h.Devminor&^0xff<<12)
 	case tar.TypeReg, tar.TypeGNUSparse, tar.TypeCont:
 		if h.Size > MaxBytes-t.bytes {
-			return nil, fault.New(fault.Invalid, "the image has more than %s", text.Bytes(int64(MaxBytes)))
+			return nil, ErrTooLarge
 		}
 		file.offset, file.size, t.bytes = t.bytes, h.Size, t.bytes+h.Size
 		if _, err := io.Copy(t.contents, content); err != nil {

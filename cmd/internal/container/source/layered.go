@@ -19,7 +19,6 @@ import (
 
 	"fermata/cmd/internal/container/rootfs"
 	"fermata/protocol/fault"
-	"fermata/protocol/text"
 )
 
 const (
@@ -79,14 +78,12 @@ func newLayered(config []byte, layers []blob, closer io.Closer) (Image, error) {
 	case len(layers) > maxLayers:
 		return nil, fault.New(fault.Invalid, "the image has more than %d layers", maxLayers)
 	case l.bytes > rootfs.MaxBytes:
-		return nil, errTooLarge
+		return nil, rootfs.ErrTooLarge
 	case len(layers) != len(l.digests):
 		return nil, fault.New(fault.Corrupt, "it has %d layers, but its configuration %d", len(layers), len(l.digests))
 	}
 	return l, wantArchitecture(c.OS, c.Architecture)
 }
-
-var errTooLarge = fault.New(fault.Invalid, "the image has more than %s", text.Bytes(int64(rootfs.MaxBytes)))
 
 // Identity implements Image.
 func (l *layered) Identity() string { return l.root.Digest }
@@ -147,7 +144,7 @@ func unpack(ctx context.Context, stored io.Reader, tree *rootfs.Tree, want v1.Ha
 	}
 	switch got := fmt.Sprintf("sha256:%x", sum.Sum(nil)); {
 	case bounded.N == 0:
-		return errTooLarge
+		return rootfs.ErrTooLarge
 	case err == nil && got != want.String():
 		return fault.New(fault.Corrupt, "it is damaged: its digest is %s instead of %s", got, want)
 	}

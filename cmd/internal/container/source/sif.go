@@ -66,7 +66,7 @@ func openSIF(f *os.File, head []byte) (Image, error) {
 	case kind != sif.FsSquash:
 		return nil, fault.New(fault.Invalid, "its file system is %s, and not Squashfs; build it again", kind)
 	case d.Size() > rootfs.MaxBytes:
-		return nil, errTooLarge
+		return nil, rootfs.ErrTooLarge
 	case d.Size() > size-d.Offset():
 		return nil, fault.New(fault.Corrupt, "it is truncated: it has %d of %d bytes", size, d.Offset()+d.Size())
 	}
