@@ -67,7 +67,7 @@ func (f *File) checkCarried(r *reader) {
 		switch {
 		case s.Host != "":
 			r.problem(s.Line, `load %q runs on the host, so no checkpoint has it; let it "run" in a guest`, s.Name)
-		case f.usesProbe(s):
+		case f.IsProbed(&s.In):
 			r.problem(s.Line, `load %q cannot follow a probe from one phase to the next; name its guests`, s.Name)
 		case s.Run != "" && s.OverdueFails:
 			r.problem(s.Line, `load %q may run through all phases, so it is never overdue; make it a check`, s.Name)
@@ -82,8 +82,9 @@ func (f *File) checkCarried(r *reader) {
 	}
 }
 
-func (f *File) usesProbe(s Step) bool {
-	return slices.ContainsFunc(s.In.Names, func(name string) bool { _, is := f.Probes[name]; return is })
+// IsProbed reports whether a target names a probe. It may be nil.
+func (f *File) IsProbed(t *Target) bool {
+	return t != nil && slices.ContainsFunc(t.Names, func(name string) bool { _, is := f.Probes[name]; return is })
 }
 
 // FirstDrawn returns the number of the first plan that is drawn.
@@ -135,7 +136,7 @@ func (f *File) CheckCrashes() error {
 		}
 	}
 	for _, s := range f.Checks {
-		if s.OnlyForbids() && f.usesProbe(s) {
+		if s.OnlyForbids() && f.IsProbed(&s.In) {
 			r.problem(s.Line, "check %q also looks at guests that stand still, so it cannot use a probe", s.Name)
 		}
 	}

@@ -123,7 +123,7 @@ func (v *visit) disturb(ctx context.Context, begun time.Time, strikes []*strike,
 func (v *visit) queues(timed []*strike) [][]*strike {
 	slow := map[time.Duration]bool{}
 	for _, s := range timed {
-		slow[s.At] = slow[s.At] || s.isCommand() || v.isProbed(s.Guests) || v.isProbed(s.To)
+		slow[s.At] = slow[s.At] || s.isCommand() || v.File.IsProbed(s.Guests) || v.File.IsProbed(s.To)
 	}
 	byTime := map[time.Duration][]*strike{} // 0: all quick ones
 	for _, s := range timed {
@@ -134,10 +134,6 @@ func (v *visit) queues(timed []*strike) [][]*strike {
 		byTime[key] = append(byTime[key], s)
 	}
 	return slices.Collect(maps.Values(byTime))
-}
-
-func (s Stage) isProbed(t *scenario.Target) bool {
-	return t != nil && slices.ContainsFunc(t.Names, func(name string) bool { _, is := s.File.Probes[name]; return is })
 }
 
 // heal reports whether all healing steps have passed.
