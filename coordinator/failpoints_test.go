@@ -125,6 +125,7 @@ func TestFailpoints_Election(t *testing.T) {
 	l.standby(1)
 	l.election.Depose()
 	l.await("the second one is elected", func() bool { return failpoint.Reached(p) > reached })
+	l.await("the first one is next in the line", func() bool { return l.election.Stands(l.address(0)) })
 	l.election.Depose()
 	disarm()
 	l.await("a leader serves", func() bool {
