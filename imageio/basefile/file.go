@@ -8,11 +8,14 @@ package basefile
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
 	"strconv"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"fermata/imageio/sentinel"
 	"fermata/imageio/vfs"
@@ -32,6 +35,9 @@ func (f File) String() string {
 	}
 	return fmt.Sprintf("base image %s (%d bytes, SHA-256 %x)", path, f.Size, f.SHA256)
 }
+
+// ContentName returns the name that an import gives the file, and for which a node looks first.
+func (f File) ContentName() string { return hex.EncodeToString(f.SHA256[:]) }
 
 // ErrUnusable says that this machine cannot read pages from a base image: the file is missing, has
 // changed, or does not answer. That is never damage of the repository.
@@ -73,6 +79,21 @@ type Reader struct {
 func (r *Reader) ReadAt(ctx context.Context, p []byte, off int64) error {
 	_, err := vfs.Call(ctx, r.Bounds, r.Limit, "read", r.File.Name(), func() (int, error) { return r.File.ReadAt(p, off) }, nil)
 	return err
+}
+
+// NextData returns the end of the hole at off, but at most size. It returns off if there is no hole, or if the file
+// system does not say so.
+func (r *Reader) NextData(ctx context.Context, off, size int64) (int64, error) {
+	return vfs.Call(ctx, r.Bounds, r.Limit, "seek", r.File.Name(), func() (int64, error) {
+		switch data, err := r.File.Seek(off, unix.SEEK_DATA); {
+		case errors.Is(err, unix.ENXIO): // no data follows (lseek(2))
+			return size, nil
+		case err != nil:
+			return off, nil
+		default:
+			return min(max(data, off), size), nil
+		}
+	}, nil)
 }
 
 // Close closes the file. Nobody has written through it, so an error cannot mean lost data.

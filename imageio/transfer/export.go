@@ -55,6 +55,8 @@ type ExportOptions struct {
 	Plain bool
 	// Progress is called with the number of bytes of the images that are done.
 	Progress func(done, total int64)
+	// Bases makes the export carry the files that the function Bases lists; nil: it leaves them out.
+	Bases *ExportBases
 }
 
 // Export writes a checkpoint to a stream, with everything that a restart needs. Import
@@ -71,6 +73,13 @@ func export(ctx context.Context, r *repository.Repository, e manifest.Round, to 
 	m, err := r.Manifest(ctx, e.Cluster, e.Epoch)
 	if err != nil {
 		return err
+	}
+	first, bases := exportKind(), &baseSource{}
+	if opt.Bases != nil && len(Bases(m)) > 0 {
+		first = carryingKind()
+		if bases, err = findBases(ctx, r.Config().Bases, m, *opt.Bases); err != nil {
+			return err
+		}
 	}
 	rd, err := tree.Open(ctx, r.Packs, m.Packs)
 	if err != nil {
@@ -94,7 +103,10 @@ func export(ctx context.Context, r *repository.Repository, e manifest.Round, to 
 			return err
 		}
 	}
-	if err := x.frame(exportKind(), record); err != nil {
+	if err := x.frame(first, record); err != nil {
+		return err
+	}
+	if err := bases.export(ctx, x); err != nil {
 		return err
 	}
 	if opt.Progress == nil {
@@ -219,6 +231,9 @@ type ImportOptions struct {
 	Key *seal.Key
 	// Progress is called with the number of bytes of objects that have been read.
 	Progress func(doneBytes int64)
+	// Bases receives the base images of the export, before the checkpoint is stored; nil: an export that carries
+	// some is refused.
+	Bases *ImportBases
 }
 
 // Import creates a checkpoint from a stream that Export has written, with the same
@@ -229,7 +244,7 @@ type ImportOptions struct {
 //
 // On error: ErrOutcomeDecided if there is another outcome for the epoch; ErrCorrupt if
 // the stream is damaged or truncated, or continues after the export; ErrKeyMissing or
-// ErrWrongKey if it is encrypted and the key is missing or wrong.
+// ErrWrongKey if it is encrypted and the key is missing or wrong; ErrHasBases or ErrLacksBases.
 func Import(ctx context.Context, r *repository.Repository, from io.Reader, opt ImportOptions) (*manifest.Manifest, CopyReport, error) {
 	if opt.Key == nil {
 		opt.Key = r.Config().Key
@@ -238,7 +253,7 @@ func Import(ctx context.Context, r *repository.Repository, from io.Reader, opt I
 		opt.Progress = func(int64) {}
 	}
 	in := &importer{from: from, key: opt.Key}
-	body, _, err := in.next(exportKind())
+	body, first, err := in.next(carryingKind(), exportKind())
 	if err != nil {
 		return nil, CopyReport{}, fmt.Errorf("import: %w", err)
 	}
@@ -249,7 +264,17 @@ func Import(ctx context.Context, r *repository.Repository, from io.Reader, opt I
 	if err != nil {
 		return nil, CopyReport{}, fmt.Errorf("import: %w", err)
 	}
-	report, err := destination{r: r, verify: true}.receive(ctx, m, func(w *repository.Writer) error {
+	to, carried := destination{r: r, verify: true}, first == carryingKind()
+	if carried {
+		err = to.refuseOther(m) // before it leaves files behind
+	}
+	if err == nil {
+		err = in.bases(ctx, m, carried, opt.Bases)
+	}
+	if err != nil {
+		return m, CopyReport{}, fmt.Errorf("import %s@%d: %w", m.Cluster, m.Epoch, err)
+	}
+	report, err := to.receive(ctx, m, func(w *repository.Writer) error {
 		return in.each(ctx, opt.Progress, func(kind object.Kind, data []byte) error {
 			return w.PutObject(ctx, kind, object.Sum(data), data)
 		})
@@ -270,12 +295,13 @@ type importer struct {
 	domain *seal.Domain // set by the first frame of an encrypted export
 	frames int          // number of frames read
 	buf    []byte
+
+	decoder pack.Decoder
 }
 
 // each calls put with every object of an export, and reads the stream to its end.
 func (in *importer) each(ctx context.Context, progress func(doneBytes int64), put func(kind object.Kind, data []byte) error) error {
 	var raw []byte
-	var decoder pack.Decoder
 	var objects uint64
 	var done int64
 	for {
@@ -294,7 +320,7 @@ func (in *importer) each(ctx context.Context, progress func(doneBytes int64), pu
 			return in.end()
 		}
 		var list []pack.Object
-		if raw, list, err = decodeExportRun(&decoder, body, raw); err != nil {
+		if raw, list, err = decodeExportRun(&in.decoder, body, raw); err != nil {
 			return err
 		}
 		for _, o := range list {
@@ -354,9 +380,9 @@ func (in *importer) next(kinds ...frame.Kind) (body []byte, kind frame.Kind, err
 	return body, kind, err
 }
 
-// peek returns the magic number of the next frame, and a reader for the whole frame.
+// peek returns the magic number and the version of the next frame, and a reader for the whole frame.
 func peek(from io.Reader) (magic []byte, all io.Reader, err error) {
-	magic = make([]byte, 8)
+	magic = make([]byte, 12)
 	if _, err := io.ReadFull(from, magic); err == io.EOF || errors.Is(err, io.ErrUnexpectedEOF) {
 		return nil, nil, damage.New(exportKind().Name, fmt.Errorf("truncated: %w", err))
 	} else if err != nil {
@@ -365,9 +391,14 @@ func peek(from io.Reader) (magic []byte, all io.Reader, err error) {
 	return magic, io.MultiReader(bytes.NewReader(magic), from), nil
 }
 
-// ofMagic returns the kind whose magic number data begins with, or the first kind if
-// there is none.
+// ofMagic returns the kind whose magic number and version data begins with. Otherwise it returns the first kind
+// with that magic number, or the first of all.
 func ofMagic(kinds []frame.Kind, data []byte) frame.Kind {
+	for _, k := range kinds {
+		if bytes.HasPrefix(data, binary.LittleEndian.AppendUint32(k.Magic[:], k.Version)) {
+			return k
+		}
+	}
 	if i := slices.IndexFunc(kinds, func(k frame.Kind) bool { return k.Is(data) }); i >= 0 {
 		return kinds[i]
 	}

@@ -39,8 +39,7 @@ func (d destination) receive(ctx context.Context, m *manifest.Manifest, fill fil
 	case rec.Outcome == catalog.OutcomeNone:
 		return d.add(ctx, m, fill)
 	case !sameCheckpoint(rec, m):
-		decided := &catalog.DecidedError{Cluster: e.Cluster, Epoch: e.Epoch, Outcome: rec.Outcome}
-		return CopyReport{Present: true}, fmt.Errorf("another round has this ID; use another repository: %w", decided)
+		return CopyReport{Present: true}, errOtherRound(e, rec.Outcome)
 	}
 	switch damaged, err := d.isDamaged(ctx, rec.Manifest); {
 	case err != nil:
@@ -49,6 +48,20 @@ func (d destination) receive(ctx context.Context, m *manifest.Manifest, fill fil
 		return d.replace(ctx, m, fill)
 	}
 	return CopyReport{Present: true}, d.dropStage(ctx, e) // of a replacement that was killed at its end
+}
+
+func errOtherRound(e manifest.Round, outcome catalog.Outcome) error {
+	decided := &catalog.DecidedError{Cluster: e.Cluster, Epoch: e.Epoch, Outcome: outcome}
+	return fmt.Errorf("another round has this ID; use another repository: %w", decided)
+}
+
+// refuseOther returns the error of receive if another round has the ID of m. It leaves all other errors to receive.
+func (d destination) refuseOther(m *manifest.Manifest) error {
+	rec, err := d.r.SettledOutcome(m.Round())
+	if err != nil || rec.Outcome == catalog.OutcomeNone || rec.Outcome == catalog.OutcomeDeleted || sameCheckpoint(rec, m) {
+		return nil
+	}
+	return errOtherRound(m.Round(), rec.Outcome)
 }
 
 // isDamaged reports whether a checkpoint of the destination is damaged. A verification decides that, so the damage
