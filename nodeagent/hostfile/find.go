@@ -126,7 +126,8 @@ func (m *Images) Find(ctx context.Context, f basefile.File) error {
 }
 
 // find returns the path of an allowed file with the content of f. It tries likely paths first,
-// among them hint. Then it searches near them, and in all allowed directories.
+// among them hint. Then it searches near them, and in all allowed directories. The limits of a search
+// do not hide a file that an import has put into one of those.
 func (m *Images) find(ctx context.Context, f basefile.File, hint string) (string, error) {
 	reads := 0
 	tried := map[string]bool{"": true}
@@ -141,10 +142,11 @@ func (m *Images) find(ctx context.Context, f basefile.File, hint string) (string
 		}
 		defer m.files.close(file)
 		is, known, err := m.digests.remembered(ctx, file)
-		if err != nil || is.Size != f.Size || !known && reads == maxSearchReads {
+		counts := !known && filepath.Base(path) != f.ContentName()
+		if err != nil || is.Size != f.Size || counts && reads == maxSearchReads {
 			return false
 		}
-		if !known {
+		if counts {
 			reads++
 		}
 		is, err = m.digests.of(ctx, file)
@@ -161,6 +163,9 @@ func (m *Images) find(ctx context.Context, f basefile.File, hint string) (string
 		return paths[i], nil
 	}
 	paths = m.files.search(ctx, 2*m.files.limit, slices.Clone(m.files.rules.Allowed), f) // a mount that hangs uses half
+	for _, dir := range m.files.rules.Allowed {
+		paths = append(paths, filepath.Join(dir, f.ContentName()))
+	}
 	if i := slices.IndexFunc(paths, matches); i >= 0 {
 		return paths[i], nil
 	}
@@ -170,10 +175,11 @@ func (m *Images) find(ctx context.Context, f basefile.File, hint string) (string
 	return "", errors.New("this node has found no file with that content; copy it to that path, or into a directory of allowed_paths")
 }
 
-// search returns the files below dirs that may be want, those with its name first. It goes breadth
-// first, and skips the root directory and directories that it cannot list.
+// search returns the files below dirs that may be want, first those that are named after its content,
+// then those with its name. It goes breadth first, and skips the root directory and directories
+// that it cannot list.
 func (f *Files) search(ctx context.Context, budget time.Duration, dirs []string, want basefile.File) []string {
-	var named, others []string
+	var imported, named, others []string
 	seen := map[string]bool{"/": true}
 	ctx, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
@@ -189,6 +195,8 @@ func (f *Files) search(ctx context.Context, budget time.Duration, dirs []string,
 			switch path := filepath.Join(dir, e.Name()); {
 			case e.IsDir():
 				dirs = append(dirs, path)
+			case e.Name() == want.ContentName():
+				imported = append(imported, path)
 			case e.Name() == filepath.Base(want.Path): // it may be a symbolic link, or a block device
 				named = append(named, path)
 			case e.Mode().IsRegular() && e.Size() == want.Size:
@@ -196,7 +204,7 @@ func (f *Files) search(ctx context.Context, budget time.Duration, dirs []string,
 			}
 		}
 	}
-	return append(named, others...)
+	return slices.Concat(imported, named, others)
 }
 
 // list returns up to limit entries of an allowed directory. It leaves out mount points, because

@@ -3,6 +3,7 @@ package hostfile
 import (
 	"bytes"
 	"crypto/sha256"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -97,5 +98,45 @@ func TestTables_EvictOnlyUnusedOnes(t *testing.T) {
 	}
 	if tables.Of(a) != nil || tables.Of(b).Bytes() != tables.Limit || tables.Bytes() != tables.Limit || short != c.Path {
 		t.Errorf("tables of %d bytes, no room for %q; want only that of b, and no room for c", tables.Bytes(), short)
+	}
+}
+
+// TestFind_ImportedFileDespiteTheLimits hides a file behind more files of its old name and its size than a search
+// reads, and then behind more names than it lists.
+func TestFind_ImportedFileDespiteTheLimits(t *testing.T) {
+	for name, crowded := range map[string]bool{"reads": false, "names": true} {
+		t.Run(name, func(t *testing.T) {
+			cache, bases := t.TempDir(), t.TempDir()
+			want := filled(t, cache+"/gone/root", 100)
+			for i := range byte(maxSearchReads + 1) {
+				filled(t, fmt.Sprintf("%s/%d/root", cache, i), i)
+				filled(t, filepath.Join(bases, fmt.Sprint(i)), i)
+			}
+			allowed := []string{cache, filepath.Dir(bases)}
+			if crowded {
+				crowd := t.TempDir()
+				for i := range maxSearchEntries / 4 {
+					if err := os.Link(cache+"/0/root", filepath.Join(crowd, fmt.Sprint(i))); err != nil {
+						t.Fatal(err)
+					}
+				}
+				allowed = []string{cache}
+				for i := range 4 {
+					allowed = append(allowed, filepath.Join(t.TempDir(), fmt.Sprint(i)))
+					if err := os.Symlink(crowd, allowed[i+1]); err != nil {
+						t.Fatal(err)
+					}
+				}
+				allowed = append(allowed, bases)
+			}
+			imported := filepath.Join(bases, want.ContentName())
+			if err := os.Rename(want.Path, imported); err != nil {
+				t.Fatal(err)
+			}
+			path, err := imagesOn(t, Rules{Allowed: allowed}).find(t.Context(), want, want.Path)
+			if err != nil || path != imported {
+				t.Errorf("%q, %v, want %s", path, err, imported)
+			}
+		})
 	}
 }
