@@ -105,7 +105,7 @@ func openPart(temp string) (*os.File, error) {
 		}
 		err = unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 		if errors.Is(err, unix.EWOULDBLOCK) {
-			return nil, errors.Join(fault.New(fault.Busy, "%s is being written by another export", temp), f.Close())
+			return nil, errors.Join(fault.New(fault.Busy, "%s is being written by another command", temp), f.Close())
 		}
 		if isSame(f, temp) && hasOtherName(f) { // its writer was killed after publish, so it is somebody's file
 			if err := os.Remove(temp); err != nil {

@@ -358,6 +358,8 @@ func (d RepoPrune) WriteTable(w io.Writer) error {
 type RepoCopies struct {
 	Checkpoints []RepoCopy `json:"checkpoints"`
 	Images      []RepoCopy `json:"images,omitempty"` // the ID of a base image is its name
+
+	Bases *ImportedBases `json:"bases,omitempty"` // only of an import
 }
 
 // RepoCopy describes one checkpoint that was copied or imported.
@@ -387,7 +389,10 @@ func (d RepoCopies) WriteTable(w io.Writer) error {
 	for _, i := range d.Images {
 		rows.Add("image:"+i.ID, i.Present, render.Bytes(i.NewBytes), render.Bytes(i.StoredBytes))
 	}
-	return rows.Write(w)
+	if err := rows.Write(w); err != nil || d.Bases == nil {
+		return err
+	}
+	return d.Bases.write(w)
 }
 
 // CheckpointDiff is the output of "checkpoints diff".
