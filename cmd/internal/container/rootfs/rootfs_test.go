@@ -4,11 +4,13 @@ import (
 	"archive/tar"
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -29,21 +31,21 @@ func create(t testing.TB) *os.File {
 }
 
 // flatten takes layers in the form of imagetest.Layer, with a bar between two.
-func flatten(t *testing.T, layers string) (*rootfs.Tree, error) {
-	tree := rootfs.New(create(t))
+func flatten(t *testing.T, layers string) ([]byte, error) {
+	image := create(t)
+	tree := rootfs.New(image)
 	for layer := range strings.SplitSeq(layers, "|") {
 		if err := tree.Apply(t.Context(), bytes.NewReader(imagetest.Tar(t, imagetest.Layer(layer)))); err != nil {
 			return nil, err
 		}
 	}
-	return tree, nil
+	must(t, tree.Finish(t.Context(), create(t)))
+	return os.ReadFile(image.Name())
 }
 
-// listing writes a tree, and returns its files in the same form.
-func listing(t testing.TB, tree *rootfs.Tree) string {
-	out := create(t)
-	must(t, tree.Write(t.Context(), out, func(_, _ int64) {}))
-	image, err := erofs.Open(out)
+// listing returns the files of an image in the same form.
+func listing(t testing.TB, written []byte) string {
+	image, err := erofs.Open(bytes.NewReader(written))
 	must(t, err)
 	var words []string
 	names := map[int64]string{}
@@ -90,9 +92,9 @@ func TestApply(t *testing.T) {
 		"and so does a name":          {"../../c=3 /d=4", "c=3 d=4"},
 		"a link is replaced":          {"a=1 b->a | b=2", "a=1 b=2"},
 	} {
-		tree, err := flatten(t, c[0])
+		image, err := flatten(t, c[0])
 		must(t, err)
-		if got := listing(t, tree); got != c[1] {
+		if got := listing(t, image); got != c[1] {
 			t.Errorf("%s: %q, want %q", name, got, c[1])
 		}
 	}
@@ -117,32 +119,74 @@ func TestApply_Refuses(t *testing.T) {
 	}
 }
 
-func TestWrite_LinksNamesInLargeDirectories(t *testing.T) {
+func TestFinish_LinksNamesInLargeDirectories(t *testing.T) {
 	words := []string{"d/", "d/0000=1"}
 	for i := 1; i < 1000; i++ {
 		words = append(words, fmt.Sprintf("d/%04d=>d/0000", i))
 	}
-	tree, err := flatten(t, strings.Join(words, " "))
-	if must(t, err); listing(t, tree) != strings.Join(words, " ") {
-		t.Errorf("%.200s…", listing(t, tree))
+	image, err := flatten(t, strings.Join(words, " "))
+	if must(t, err); listing(t, image) != strings.Join(words, " ") {
+		t.Errorf("%.200s…", listing(t, image))
 	}
 }
 
-func TestWrite_AlignsContentAndEndsWithItsContext(t *testing.T) {
-	content := strings.Repeat("x", 3<<20)
-	tree, err := flatten(t, "a=small b="+content)
-	must(t, err)
-	out := create(t)
-	must(t, tree.Write(t.Context(), out, func(_, _ int64) {}))
-	image, err := os.ReadFile(out.Name())
-	if at := bytes.Index(image, []byte(content)); err != nil || at < 0 || at%4096 != 0 {
-		t.Errorf("the content is at %d, %v", at, err)
+// A guest's cache has the last page of a file padded with zeros.
+func TestFinish_MakesEachPageOfAFileABlock(t *testing.T) {
+	var words, contents []string
+	for i, size := range []int{1, 100, 4000, 4095, 4096, 4097, 10_000, 1<<20 - 7*4096, 3<<20 + 1, 2} {
+		contents = append(contents, strings.Repeat(string(rune('a'+i)), size))
+		words = append(words, fmt.Sprintf("%d=%s", i, contents[i]))
 	}
+	image, err := flatten(t, strings.Join(words, " "))
+	if must(t, err); listing(t, image) != strings.Join(words, " ") {
+		t.Error("the files have other contents")
+	}
+	blocks := map[[4096]byte]bool{}
+	for block := range slices.Chunk(image, 4096) {
+		blocks[[4096]byte(block)] = true
+	}
+	for _, content := range contents {
+		for part := range slices.Chunk([]byte(content), 4096) {
+			var page [4096]byte
+			if copy(page[:], part); !blocks[page] {
+				t.Fatalf("a page of the file with %d bytes is no block", len(content))
+			}
+		}
+	}
+}
+
+func TestFinish_LeavesNothingOfRemovedFiles(t *testing.T) {
+	large := strings.Repeat("secret", 1<<19)
+	image, err := flatten(t, "a=secret b=1 c="+large+" d=2 e=secret f=3 | a=4 .wh.c .wh.e g="+large+" | .wh.g")
+	must(t, err)
+	if got := listing(t, image); got != "a=4 b=1 d=2 f=3" || bytes.Contains(image, []byte("secret")) {
+		t.Errorf("%.100q, and a secret at %d", got, bytes.Index(image, []byte("secret")))
+	}
+	if len(image) >= 2*len(large) {
+		t.Errorf("the image has %d bytes, with room for the last file", len(image))
+	}
+}
+
+// A checkpoint refers to blocks of an image. If a cache is purged, a later version must fill it with the same bytes.
+// So a change of this digest, also by a new version of the library, costs users their checkpoints.
+func TestFinish_AlwaysGivesTheSameBytes(t *testing.T) {
+	layers := "d/ a=1 d/b=>a far->" + strings.Repeat("x", 4090) + " near->a empty gone=1 large=" + strings.Repeat("y", 5000)
+	for i := range 500 {
+		layers += fmt.Sprintf(" d/%d/f=%[1]d d/h%[1]d=>d/%d/f", i, i/2)
+	}
+	image, err := flatten(t, layers+" | .wh.gone d/7/.wh..wh..opq a=2")
+	const want = "0d6ff0351ba5c133e227feda8d82f4091e9a1251748ab35950125f75e2cd37e9"
+	if got := fmt.Sprintf("%x", sha256.Sum256(image)); err != nil || got != want {
+		t.Errorf("the digest is %s, want %s; %v", got, want, err)
+	}
+}
+
+func TestFinish_EndsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	if err := tree.Write(ctx, create(t), func(_, _ int64) { cancel() }); !errors.Is(err, context.Canceled) {
+	cancel()
+	if err := rootfs.New(create(t)).Finish(ctx, create(t)); !errors.Is(err, context.Canceled) {
 		t.Errorf("after a cancellation: %v", err)
 	}
-	cancel()
 }
 
 // FuzzApply checks that a tree can be written if its layer was accepted.
@@ -150,7 +194,7 @@ func FuzzApply(f *testing.F) {
 	f.Add(imagetest.Tar(f, imagetest.Layer("d/ d/a=1 b=>d/a c->d c/.wh.a c/e=2")))
 	f.Fuzz(func(t *testing.T, layer []byte) {
 		if tree := rootfs.New(create(t)); tree.Apply(t.Context(), bytes.NewReader(layer)) == nil {
-			must(t, tree.Write(t.Context(), create(t), func(_, _ int64) {}))
+			must(t, tree.Finish(t.Context(), create(t)))
 		}
 	})
 }

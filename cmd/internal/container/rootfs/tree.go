@@ -1,5 +1,5 @@
 // Package rootfs turns the layers of a container image into one EROFS file system. It needs no privileges, and creates
-// no entry of a layer on this machine: names stay in memory, and contents in one scratch file.
+// no entry of a layer on this machine: names stay in memory, and contents go straight to the image.
 //
 // It follows "Applying Changesets" in layer.md of the OCI image specification. Where that is silent, it does what umoci
 // does: it follows symbolic links among the parents of an entry, as if the image were the root.
@@ -7,7 +7,6 @@ package rootfs
 
 import (
 	"archive/tar"
-	"bufio"
 	"context"
 	"errors"
 	"io"
@@ -49,16 +48,18 @@ type inode struct {
 	modified         time.Time
 	attributes       map[string]string
 
-	offset, size int64            // of a regular file's content in the scratch file
-	target       string           // of a symbolic link
-	children     map[string]*link // of a directory
-	emptied      int              // the last layer that has hidden all earlier children
+	extent                    // of a regular file
+	target   string           // of a symbolic link
+	children map[string]*link // of a directory
+	emptied  int              // the last layer that has hidden all earlier children
+	names    uint32           // set by survey
 }
 
 // link gives an inode a name.
 type link struct {
 	*inode
-	layer int // the last one that has put something here, or below
+	layer   int  // the last one that has put something here, or below
+	further bool // set by survey: an earlier path has the same inode
 }
 
 func newDirectory() *inode {
@@ -68,17 +69,14 @@ func newDirectory() *inode {
 // Tree is the result of some layers.
 type Tree struct {
 	root                 link
-	scratch              *os.File
-	contents             *bufio.Writer // to scratch
+	contents             *contents
 	bytes                int64
 	layer, entries, text int
 }
 
-// New returns an empty tree. It needs the empty file scratch until it has been written.
-func New(scratch *os.File) *Tree {
-	// Without ReadFrom, the buffer joins small files.
-	contents := bufio.NewWriterSize(struct{ io.Writer }{scratch}, 1<<20)
-	return &Tree{root: link{inode: newDirectory()}, scratch: scratch, contents: contents}
+// New returns an empty tree. The empty file image becomes its file system, which is whole only after Finish.
+func New(image *os.File) *Tree {
+	return &Tree{root: link{inode: newDirectory()}, contents: newContents(image)}
 }
 
 // Apply adds the next layer, which is a tar archive. It returns errors of the archive as they are.
@@ -149,14 +147,14 @@ func (t *Tree) add(h *tar.Header, content io.Reader) error {
 			return refuse(h, "%v", err)
 		}
 		if old = parent.children[name]; old == nil || !old.mode.IsDir() || !file.mode.IsDir() {
-			parent.children[name] = &link{file, t.layer}
+			parent.children[strings.Clone(name)] = &link{inode: file, layer: t.layer} // without its path
 			return nil
 		}
 	} else if !file.mode.IsDir() {
 		return refuse(h, "the root must be a directory")
 	}
 	file.children, file.emptied = old.children, old.emptied
-	*old = link{file, t.layer}
+	*old = link{inode: file, layer: t.layer}
 	return nil
 }
 
@@ -259,10 +257,11 @@ func (t *Tree) inodeOf(h *tar.Header, content io.Reader) (*inode, error) {
 		if h.Size > MaxBytes-t.bytes {
 			return nil, ErrTooLarge
 		}
-		file.offset, file.size, t.bytes = t.bytes, h.Size, t.bytes+h.Size
-		if _, err := io.Copy(t.contents, content); err != nil {
+		stored, err := t.contents.add(content)
+		if err != nil {
 			return nil, err
 		}
+		file.extent, t.bytes = stored, t.bytes+stored.size
 	default:
 		return nil, refuse(h, "its type %q is unknown", h.Typeflag)
 	}

@@ -4,9 +4,9 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"io"
 	"io/fs"
 	"maps"
+	"math"
 	"os"
 	"path"
 	"slices"
@@ -16,160 +16,131 @@ import (
 	"github.com/erofs/go-erofs"
 )
 
-// blockBytes is the size of a page. Nothing is compressed, so a page in a guest's cache equals a block of the image,
-// and a checkpoint needs only a reference to it.
-const blockBytes = 4096
-
-// Write writes the tree to an empty file. Equal layers always give equal bytes. progress may learn too high a total.
-func (t *Tree) Write(ctx context.Context, to *os.File, progress func(done, total int64)) error {
-	if err := t.contents.Flush(); err != nil {
+// Finish completes the image, and ends the use of the tree. It needs an empty file. Equal layers give equal bytes.
+//
+// The library writes only an outline, without contents and hard links. It knows no hard links, would copy all contents
+// once more, and would put small files into their inodes, where they are no blocks.
+func (t *Tree) Finish(ctx context.Context, scratch *os.File) error {
+	if err := t.contents.keep(ctx, survey(t.root.inode, nil)); err != nil {
 		return err
 	}
-	out := &output{ctx: ctx, file: to, progress: func(done int64) { progress(min(done, t.bytes), t.bytes) }}
-	out.buffer = bufio.NewWriterSize(to, 1<<20)
-	w, v := erofs.Create(out, erofs.WithBlockSize(blockBytes), erofs.WithBuildTime(0, 0)), newView(t)
-	if err := w.CopyFrom(v); err != nil {
+	out := buffered{bufio.NewWriterSize(scratch, bufferBytes), scratch}
+	w := erofs.Create(out, erofs.WithBlockSize(blockBytes), erofs.WithBuildTime(0, 0))
+	if err := w.CopyFrom(outline{ctx, &t.root}); err != nil {
 		return err
 	}
-	if err := errors.Join(w.Close(), out.buffer.Flush()); err != nil {
+	if err := errors.Join(w.Close(), out.Flush()); err != nil {
 		return err
 	}
-	return joinNames(to, slices.Collect(maps.Values(v.shared)))
+	info, err := scratch.Stat()
+	if err != nil {
+		return err
+	}
+	image := make([]byte, info.Size())
+	if _, err := scratch.ReadAt(image, 0); err != nil {
+		return err
+	}
+	if err := complete(image, t.root.inode, uint32(t.contents.end/blockBytes-1)); err != nil {
+		return err
+	}
+	_, superErr := t.contents.image.WriteAt(image[:blockBytes], 0)
+	_, err = t.contents.image.WriteAt(image[blockBytes:], t.contents.end)
+	return errors.Join(superErr, err)
 }
 
-// output buffers the many small writes of the library, and ends them with ctx.
-type output struct {
-	ctx      context.Context
-	file     *os.File
-	buffer   *bufio.Writer
-	done     int64
-	progress func(done int64)
-}
-
-// Write implements io.Writer.
-func (o *output) Write(p []byte) (int, error) {
-	if before := o.done; before>>20 != (before+int64(len(p)))>>20 {
-		if o.progress(o.done); o.ctx.Err() != nil {
-			return 0, o.ctx.Err()
+// survey counts the names of the files below a directory, and appends their contents to live.
+func survey(dir *inode, live []extent) []extent {
+	dir.names = 2
+	for _, name := range slices.Sorted(maps.Keys(dir.children)) {
+		l := dir.children[name]
+		if l.mode.IsDir() {
+			dir.names, live = dir.names+1, survey(l.inode, live)
+			continue
+		}
+		l.names++
+		if l.further = l.names > 1; !l.further && l.size > 0 {
+			live = append(live, l.extent)
 		}
 	}
-	o.done += int64(len(p))
-	return o.buffer.Write(p)
+	return live
+}
+
+// buffered joins the many small writes of the library.
+type buffered struct {
+	*bufio.Writer
+	file *os.File
 }
 
 // Seek implements io.Seeker.
-func (o *output) Seek(offset int64, whence int) (int64, error) {
-	if err := o.buffer.Flush(); err != nil {
+func (b buffered) Seek(offset int64, whence int) (int64, error) {
+	if err := b.Flush(); err != nil {
 		return 0, err
 	}
-	return o.file.Seek(offset, whence)
+	return b.file.Seek(offset, whence)
 }
 
-// view shows a tree to the library, which knows no hard links. Only the first name of a file shows it. The others show
-// an empty one, until joinNames replaces that.
-type view struct {
-	*Tree
-	shared map[*inode][]string // the paths of each file that has several
+// outline shows a tree to the library, until ctx ends. All regular files are empty, and each further name of a file
+// shows a new one.
+type outline struct {
+	ctx  context.Context
+	root *link
 }
 
-func newView(t *Tree) view {
-	v, seen := view{t, map[*inode][]string{}}, map[*inode]string{}
-	var walk func(at string, dir *inode)
-	walk = func(at string, dir *inode) {
-		for _, name := range slices.Sorted(maps.Keys(dir.children)) {
-			file, at := dir.children[name].inode, path.Join(at, name)
-			switch first, again := seen[file]; {
-			case file.mode.IsDir():
-				walk(at, file)
-			case !again:
-				seen[file] = at
-			case v.shared[file] == nil:
-				v.shared[file] = []string{first, at}
-			default:
-				v.shared[file] = append(v.shared[file], at)
-			}
-		}
-	}
-	walk(".", t.root.inode)
-	return v
-}
-
-// at returns the entry at a path that the view has listed.
-func (v view) at(name string) entry {
-	file := v.root.inode
+// at returns the entry at a path that the outline has listed.
+func (o outline) at(name string) entry {
+	l := o.root
 	for part := range strings.SplitSeq(name, "/") {
 		if part != "." {
-			file = file.children[part].inode
+			l = l.children[part]
 		}
 	}
-	return v.entry(name, file)
+	return entryOf(path.Base(name), l)
 }
 
-func (v view) entry(name string, file *inode) entry {
-	e, paths := entry{path.Base(name), file, 1}, v.shared[file]
-	switch {
-	case paths != nil && paths[0] != name:
-		e.file = &inode{modified: time.Unix(0, 0)}
-	case paths != nil:
-		e.names = len(paths)
-	case file.mode.IsDir():
-		e.names = 2
-		for _, child := range file.children {
-			if child.mode.IsDir() {
-				e.names++
-			}
-		}
-	}
-	return e
-}
-
-// Open implements fs.FS for regular files.
-func (v view) Open(name string) (fs.File, error) {
-	e := v.at(name)
-	return content{e, io.NewSectionReader(v.scratch, e.file.offset, e.file.size)}, nil
-}
+// Open implements fs.FS. The library opens no empty file.
+func (outline) Open(string) (fs.File, error) { return nil, errors.ErrUnsupported }
 
 // Stat implements fs.StatFS.
-func (v view) Stat(name string) (fs.FileInfo, error) { return v.at(name), nil }
+func (o outline) Stat(name string) (fs.FileInfo, error) { return o.at(name), nil }
 
 // ReadLink returns the target of a symbolic link.
-func (v view) ReadLink(name string) (string, error) { return v.at(name).file.target, nil }
+func (o outline) ReadLink(name string) (string, error) { return o.at(name).file.target, nil }
 
 // ReadDir implements fs.ReadDirFS.
-func (v view) ReadDir(name string) (entries []fs.DirEntry, _ error) {
-	dir := v.at(name).file
+func (o outline) ReadDir(name string) (entries []fs.DirEntry, _ error) {
+	dir := o.at(name).file
 	for _, child := range slices.Sorted(maps.Keys(dir.children)) {
-		entries = append(entries, fs.FileInfoToDirEntry(v.entry(path.Join(name, child), dir.children[child].inode)))
+		entries = append(entries, fs.FileInfoToDirEntry(entryOf(child, dir.children[child])))
 	}
-	return entries, nil
+	return entries, o.ctx.Err()
 }
 
 // entry implements fs.FileInfo.
 type entry struct {
-	name  string
-	file  *inode
-	names int
+	name string
+	file *inode
+}
+
+func entryOf(name string, l *link) entry {
+	if l.further {
+		return entry{name, &inode{modified: time.Unix(0, 0)}}
+	}
+	return entry{name, l.inode}
 }
 
 func (e entry) Name() string       { return e.name }
-func (e entry) Size() int64        { return e.file.size }
+func (e entry) Size() int64        { return 0 }
 func (e entry) Mode() fs.FileMode  { return e.file.mode }
 func (e entry) ModTime() time.Time { return e.file.modified }
 func (e entry) IsDir() bool        { return e.file.mode.IsDir() }
 
 func (e entry) Sys() any {
-	f := e.file
+	f, names := e.file, int(e.file.names)
+	if f.size > math.MaxUint32 {
+		names = math.MaxUint16 + 1 // asks for an extended inode, which has room for the size; patch corrects it
+	}
 	return &erofs.Stat{
-		UID: f.uid, GID: f.gid, Rdev: f.device, Nlink: e.names, Xattrs: f.attributes,
+		UID: f.uid, GID: f.gid, Rdev: f.device, Nlink: names, Xattrs: f.attributes,
 		Mtime: uint64(f.modified.Unix()), MtimeNs: uint32(f.modified.Nanosecond()),
 	}
 }
-
-// content implements fs.File.
-type content struct {
-	info entry
-	io.Reader
-}
-
-func (c content) Stat() (fs.FileInfo, error) { return c.info, nil }
-func (content) Close() error                 { return nil }

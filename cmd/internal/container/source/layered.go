@@ -12,6 +12,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"sync"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/klauspost/compress/gzip"
@@ -25,6 +26,7 @@ const (
 	maxLayers   = 1000
 	maxDocument = 16 << 20 // bytes of a manifest or configuration
 	maxWindow   = 128 << 20
+	aheadBytes  = 1 << 20
 )
 
 var gzipMagic, zstdMagic = []byte{0x1f, 0x8b}, []byte{0x28, 0xb5, 0x2f, 0xfd}
@@ -90,7 +92,7 @@ func (l *layered) Identity() string { return l.root.Digest }
 
 // Write implements Image.
 func (l *layered) Write(ctx context.Context, to, scratch *os.File, p Progress) (Root, error) {
-	tree, done := rootfs.New(scratch), int64(0)
+	tree, done := rootfs.New(to), int64(0)
 	for i, layer := range l.layers {
 		stored, err := layer.open()
 		if err == nil {
@@ -105,7 +107,7 @@ func (l *layered) Write(ctx context.Context, to, scratch *os.File, p Progress) (
 			return Root{}, fmt.Errorf("layer %d of %d: %w", i+1, len(l.layers), err)
 		}
 	}
-	return l.root, tree.Write(ctx, to, func(done, total int64) { p("write", done, total) })
+	return l.root, tree.Finish(ctx, scratch)
 }
 
 // blame calls a layer damaged only if it could be read, and its content could be stored.
@@ -136,8 +138,10 @@ func unpack(ctx context.Context, stored io.Reader, tree *rootfs.Tree, want v1.Ha
 		defer z.Close()
 		plain = z
 	}
+	plain, stop := readAhead(plain)
+	defer stop()
 	sum, bounded := sha256.New(), &io.LimitedReader{R: plain, N: 2 * rootfs.MaxBytes}
-	plain = bufio.NewReaderSize(io.TeeReader(bounded, sum), 256<<10)
+	plain = bufio.NewReaderSize(io.TeeReader(bounded, sum), aheadBytes)
 	err := tree.Apply(ctx, plain)
 	if err == nil {
 		_, err = io.Copy(io.Discard, plain) // the padding counts for the digest
@@ -149,4 +153,19 @@ func unpack(ctx context.Context, stored io.Reader, tree *rootfs.Tree, want v1.Ha
 		return fault.New(fault.Corrupt, "it is damaged: its digest is %s instead of %s", got, want)
 	}
 	return err
+}
+
+// readAhead reads in a goroutine, because decompression takes as long as all the rest. stop waits for its end.
+func readAhead(from io.Reader) (_ io.Reader, stop func()) {
+	r, w := io.Pipe()
+	var reader sync.WaitGroup
+	reader.Go(func() {
+		buffer := bufio.NewWriterSize(w, aheadBytes)
+		_, err := buffer.ReadFrom(from)
+		w.CloseWithError(cmp.Or(err, buffer.Flush()))
+	})
+	return r, func() {
+		r.CloseWithError(io.ErrClosedPipe)
+		reader.Wait()
+	}
 }

@@ -78,10 +78,17 @@ func verified(s store, d v1.Descriptor) ([]byte, error) {
 		return nil, err
 	}
 	data, err := b.read()
-	if err == nil && fmt.Sprintf("sha256:%x", sha256.Sum256(data)) != d.Digest.String() {
-		err = fault.New(fault.Corrupt, "its part %s is damaged", d.Digest)
+	if err != nil {
+		return nil, err
 	}
-	return data, err
+	return data, verify(data, d)
+}
+
+func verify(document []byte, d v1.Descriptor) error {
+	if fmt.Sprintf("sha256:%x", sha256.Sum256(document)) != d.Digest.String() {
+		return fault.New(fault.Corrupt, "its part %s is damaged", d.Digest)
+	}
+	return nil
 }
 
 // forGuests chooses an entry of an index: the first for the architecture, which is the one without special needs.

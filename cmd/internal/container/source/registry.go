@@ -48,15 +48,52 @@ func openRegistry(ctx context.Context, image string, getenv func(string) string)
 	if err != nil {
 		return nil, err
 	}
-	top, err := r.puller.Get(ctx, ref)
-	if err != nil {
-		return nil, classified(err)
-	}
-	m, err := decode[manifest](top.Manifest)
+	top, err := r.pin(ref)
 	if err != nil {
 		return nil, err
 	}
-	return resolve(r, m)
+	if top.Algorithm != "sha256" {
+		return nil, fault.New(fault.Invalid, "its digest is no SHA-256")
+	}
+	return pinned{r, top}, nil
+}
+
+// pin returns the digest of the manifest or index that a reference names. Only a tag needs the registry.
+func (r *registry) pin(ref name.Reference) (v1.Hash, error) {
+	if digest, is := ref.(name.Digest); is {
+		top, err := v1.NewHash(digest.DigestStr())
+		return top, fault.Wrap(fault.Invalid, err, "")
+	}
+	head, err := r.puller.Head(r.ctx, ref) // Docker Hub does not count this as a pull
+	if err == nil && head.Digest.Algorithm == "sha256" {
+		return head.Digest, nil
+	}
+	if _, unanswered := errors.AsType[net.Error](err); unanswered {
+		return v1.Hash{}, classified(err)
+	}
+	whole, err := r.puller.Get(r.ctx, ref) // not each registry tells the digest, and only this refusal has a reason
+	if err != nil {
+		return v1.Hash{}, classified(err)
+	}
+	return whole.Digest, nil
+}
+
+// pinned is an image in a registry, of which only the digest is known.
+type pinned struct {
+	*registry
+	top v1.Hash
+}
+
+// Identity implements Image.
+func (i pinned) Identity() string { return i.top.Hex }
+
+// Write implements Image.
+func (i pinned) Write(ctx context.Context, to, scratch *os.File, p Progress) (Root, error) {
+	image, err := resolve(i.registry, manifest{Manifests: []v1.Descriptor{{Digest: i.top}}})
+	if err != nil {
+		return Root{}, err
+	}
+	return image.Write(ctx, to, scratch, p)
 }
 
 func (r *registry) Close() error {
@@ -69,7 +106,7 @@ func (r *registry) manifest(d v1.Descriptor) ([]byte, error) {
 	if err != nil {
 		return nil, classified(err)
 	}
-	return m.Manifest, nil
+	return m.Manifest, verify(m.Manifest, d) // the library believes a registry that calls a manifest signed
 }
 
 func (r *registry) blob(d v1.Descriptor) (blob, error) {

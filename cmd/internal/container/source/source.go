@@ -38,7 +38,8 @@ type Root struct {
 // Progress learns how many bytes of a step are done.
 type Progress func(step string, done, total int64)
 
-// Image is an open image that has passed all checks that are quick.
+// Image is an open image. A local one has passed all checks that are quick; one in a registry has them when Write
+// begins, so that a cache can answer without them.
 type Image interface {
 	// Identity is the same for two images only if their Roots are. It is a SHA-256 in hexadecimal.
 	Identity() string

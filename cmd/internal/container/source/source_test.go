@@ -195,26 +195,100 @@ func TestWrite_NoticesADamagedLayer(t *testing.T) {
 	}
 }
 
+func TestWrite_StopsReadingALayerThatItRefuses(t *testing.T) {
+	l := imagetest.NewLayout(t)
+	l.Add("a", imagetest.Layer("a=>missing b="+strings.Repeat("x", 4*aheadBytes)))
+	if _, _, _, err := convert(t, l.Dir); fault.ClassOf(err) != fault.Invalid {
+		t.Error(err)
+	}
+}
+
+// serve answers as a registry with the first image of a layout as solver:a. change may alter each answer. It returns the
+// name of the repository.
+func serve(t *testing.T, l *imagetest.Layout, change func(*http.Request, http.Header, []byte) []byte) string {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		d := l.Index.Manifests[0]
+		if _, hex, is := strings.Cut(r.URL.Path, "sha256:"); is {
+			d.Digest.Hex = hex
+		}
+		data, _ := os.ReadFile(l.Path(d))
+		w.Header().Set("Content-Length", fmt.Sprint(len(data)))
+		w.Header().Set("Content-Type", string(d.MediaType))
+		w.Header().Set("Docker-Content-Digest", d.Digest.String())
+		_, _ = w.Write(change(r, w.Header(), data))
+	}))
+	t.Cleanup(server.Close)
+	return "docker://" + server.Listener.Addr().String() + "/solver"
+}
+
+// A cache needs only the identity.
+func TestOpen_AsksARegistryOnlyForTheDigestOfATag(t *testing.T) {
+	l := imagetest.NewLayout(t)
+	l.Tag("a", indexOf(l, "arm64", "amd64"))
+	_, content, _, err := convert(t, l.Dir)
+	must(t, err)
+	top := l.Index.Manifests[0].Digest
+	for _, c := range []struct{ reference, withheld, want string }{
+		{":a", "", "GET /v2/, HEAD /v2/solver/manifests/a"},
+		{":a", "Docker-Content-Digest", "GET /v2/, HEAD /v2/solver/manifests/a, GET /v2/solver/manifests/a"},
+		{"@" + top.String(), "", ""},
+		{":moved@" + top.String(), "", ""},
+	} {
+		requests := make(chan string, 100)
+		name := serve(t, l, func(r *http.Request, h http.Header, data []byte) []byte {
+			requests <- r.Method + " " + r.URL.Path
+			h.Del(c.withheld)
+			return data
+		}) + c.reference
+		image, err := Open(t.Context(), name, func(string) string { return "" })
+		must(t, err)
+		identity, asked := image.Identity(), []string(nil)
+		for must(t, image.Close()); len(requests) > 0; {
+			asked = append(asked, <-requests)
+		}
+		if identity != top.Hex || strings.Join(asked, ", ") != c.want {
+			t.Errorf("%s is %s after %q, want %s after %q", name, identity, asked, top.Hex, c.want)
+		}
+		if _, got, _, err := convert(t, name); err != nil || !bytes.Equal(got, content) {
+			t.Errorf("%s gives other bytes than its layout; %v", name, err)
+		}
+	}
+}
+
+// Otherwise a cache would keep another image under the digest.
+func TestWrite_RefusesAManifestWithAnotherDigest(t *testing.T) {
+	l := imagetest.NewLayout(t)
+	l.Add("a", solver)
+	l.Add("b", imagetest.Layer("other=program"))
+	other, err := os.ReadFile(l.Path(l.Index.Manifests[1]))
+	must(t, err)
+	for _, kind := range []types.MediaType{types.OCIManifestSchema1, types.DockerManifestSchema1Signed} {
+		name := serve(t, l, func(r *http.Request, h http.Header, data []byte) []byte {
+			if !strings.Contains(r.URL.Path, "manifests") {
+				return data
+			}
+			h.Set("Content-Type", string(kind))
+			h.Set("Content-Length", fmt.Sprint(len(other)))
+			return other
+		})
+		if _, _, _, err := convert(t, name+":a"); !strings.Contains(fmt.Sprint(err), l.Index.Manifests[0].Digest.Hex) {
+			t.Errorf("%s: %v", kind, err)
+		}
+	}
+}
+
 // A connection that breaks says nothing about the image.
 func TestWrite_BlamesNoLayerThatItCouldNotRead(t *testing.T) {
 	l := imagetest.NewLayout(t)
 	m := l.Add("a", solver)
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		for _, d := range []v1.Descriptor{l.Index.Manifests[0], m.Config, m.Layers[0]} {
-			data, _ := os.ReadFile(l.Path(d))
-			if d.MediaType == m.MediaType && strings.HasSuffix(r.URL.Path, "/a") || strings.HasSuffix(r.URL.Path, d.Digest.Hex) {
-				w.Header().Set("Content-Length", fmt.Sprint(len(data)))
-				if w.Header().Set("Content-Type", string(d.MediaType)); d.MediaType == types.OCILayer {
-					data = data[:len(data)/2]
-				}
-				_, _ = w.Write(data)
-			}
+	_, _, _, err := convert(t, serve(t, l, func(r *http.Request, _ http.Header, data []byte) []byte {
+		if strings.HasSuffix(r.URL.Path, m.Layers[0].Digest.Hex) {
+			return data[:len(data)/2]
 		}
-	}))
-	defer server.Close()
-	_, _, quick, err := convert(t, "docker://"+server.Listener.Addr().String()+"/solver:a")
-	if fault.ClassOf(err) != fault.Unavailable || quick {
-		t.Errorf("%v (%s, at once: %t)", err, fault.ClassOf(err), quick)
+		return data
+	})+":a")
+	if fault.ClassOf(err) != fault.Unavailable || !strings.Contains(fmt.Sprint(err), "layer 1") {
+		t.Errorf("%v (%s)", err, fault.ClassOf(err))
 	}
 }
 
