@@ -72,17 +72,15 @@ includes the base images that it carries.`,
 				return err
 			}
 			return o.onRepository(c.Context(), &f, "export checkpoint "+args[0], "the export is abandoned, and no file is left behind", func(ctx context.Context, r *repository.Repository, m *meter) error {
+				opt.Progress = m.bytes("export")
 				man, err := r.Manifest(ctx, id.Cluster, id.Epoch)
 				if err == nil && withBases {
 					err = o.checkIdentified(man)
-					opt.Bases = &transfer.ExportBases{
-						Discarded: file != "-", Verifying: m.bytes("verify base images"), Progress: m.bytes("export base images"),
-					}
+					carryBases(&opt, m, file == "-")
 				}
 				if err != nil {
 					return err
 				}
-				opt.Progress = m.bytes("export")
 				export := func(w io.Writer) error { return transfer.Export(ctx, r, id.Cluster, id.Epoch, w, opt) }
 				if file == "-" {
 					err = export(o.Env.Stdout)

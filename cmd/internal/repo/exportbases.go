@@ -16,6 +16,20 @@ import (
 // maxNamedBases keeps a notice short if each of many guests has its own base image.
 const maxNamedBases = 10
 
+// carryBases makes an export carry base images. Its progress goes on from their size, so that it ends with the sum.
+func carryBases(opt *transfer.ExportOptions, m *meter, piped bool) {
+	var carried int64
+	files, pages := m.bytes("export base images"), opt.Progress
+	opt.Progress = func(done, total int64) { pages(carried+done, carried+total) }
+	opt.Bases = &transfer.ExportBases{
+		Discarded: !piped, Verifying: m.bytes("verify base images"),
+		Progress: func(done, total int64) {
+			carried = total
+			files(done, total)
+		},
+	}
+}
+
 // noteLeftOut names the files that a restart needs in addition to an export without base images.
 func (o *operator) noteLeftOut(m *manifest.Manifest) {
 	var names []string
