@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -68,6 +69,10 @@ func layers() [][]imagetest.Entry {
 		}
 		base = append(base, e)
 	}
+	base = append(base, imagetest.Layer("more/ more/0/ more/1/ more/2/ more/3/")...)
+	for i := range 10_600 { // with these, the inodes are written in two pieces
+		base = append(base, imagetest.Layer(fmt.Sprintf("more/%d/%d=>etc/b", i/3500, i))[0])
+	}
 	const capability = "\x01\x00\x00\x02\x00\x20\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00" // cap_net_raw
 	attributes := map[string]string{"SCHILY.xattr.user.note": "a\x00b", "SCHILY.xattr.security.capability": capability}
 	const acl = "\x02\x00\x00\x00" + "\x01\x00\x06\x00\xff\xff\xff\xff" + "\x02\x00\x06\x00\x07\x00\x00\x00" + // u:7:rw
@@ -106,6 +111,9 @@ func describe(t *testing.T, top string) map[string]string {
 		if info.Mode().IsRegular() {
 			content, err = os.ReadFile(path)
 		}
+		if info.IsDir() && path != top {
+			content = dots(t, path)
+		}
 		target, _ := os.Readlink(path)
 		all[name] = fmt.Sprintf("%s %d:%d device %x, %d names with %q, %d, %.6x %q", info.Mode(), st.Uid, st.Gid, st.Rdev,
 			st.Nlink, names[st.Ino], info.ModTime().UnixNano(), sha256.Sum256(content), target)
@@ -119,6 +127,23 @@ func describe(t *testing.T, top string) map[string]string {
 		return errors.Join(err, listErr)
 	}))
 	return all
+}
+
+// dots says whether a directory lists the right inodes for itself and its parent. Lookups do not use these entries.
+func dots(t *testing.T, dir string) (right []byte) {
+	f, err := os.Open(dir)
+	must(t, err)
+	buffer := make([]byte, 1<<20)
+	n, err := unix.Getdents(int(f.Fd()), buffer)
+	must(t, errors.Join(err, f.Close()))
+	for rest := buffer[:n]; len(rest) > 0; rest = rest[binary.NativeEndian.Uint16(rest[16:]):] { // getdents(2)
+		if name := unix.ByteSliceToString(rest[19:]); name == "." || name == ".." {
+			var st unix.Stat_t
+			must(t, unix.Stat(dir+"/"+name, &st))
+			right = fmt.Append(right, st.Ino == binary.NativeEndian.Uint64(rest))
+		}
+	}
+	return right
 }
 
 // serveRegistry starts Debian's registry for the user alice with the password secret, and returns its address.

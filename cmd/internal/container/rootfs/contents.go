@@ -37,7 +37,8 @@ type contents struct {
 
 func newContents(image *os.File) *contents {
 	const begin = blockBytes // after the superblock
-	return &contents{image, bufio.NewWriterSize(&eager{image, begin, begin}, bufferBytes), begin, make([]byte, bufferBytes)}
+	buffer := bufio.NewWriterSize(&eager{image, begin, begin}, bufferBytes)
+	return &contents{image, buffer, begin, make([]byte, bufferBytes)}
 }
 
 func (c *contents) add(content io.Reader) (e extent, err error) {

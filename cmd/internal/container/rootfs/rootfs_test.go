@@ -130,6 +130,27 @@ func TestFinish_LinksNamesInLargeDirectories(t *testing.T) {
 	}
 }
 
+// crowd has more names than the library gets at a time, and hard links from its last directories to its first.
+func crowd() []string {
+	words := []string{"d/"}
+	for i := range 250 {
+		words = append(words, fmt.Sprintf("d/%03d/", i), fmt.Sprintf("d/%03d/a=%[1]d", i))
+		for j := range 100 {
+			words = append(words, fmt.Sprintf("d/%03d/%s%02d=>d/%03d/a", i, strings.Repeat("h", 1+i%50), j, i*j/100))
+		}
+		words = append(words, fmt.Sprintf("d/%03d/s->%[1]d", i))
+	}
+	return words
+}
+
+func TestFinish_JoinsPieces(t *testing.T) {
+	want := strings.Join(crowd(), " ")
+	image, err := flatten(t, want)
+	if must(t, err); listing(t, image) != want {
+		t.Errorf("%.200s…", listing(t, image))
+	}
+}
+
 // A guest's cache has the last page of a file padded with zeros.
 func TestFinish_MakesEachPageOfAFileABlock(t *testing.T) {
 	var words, contents []string
@@ -170,12 +191,10 @@ func TestFinish_LeavesNothingOfRemovedFiles(t *testing.T) {
 // A checkpoint refers to blocks of an image. If a cache is purged, a later version must fill it with the same bytes.
 // So a change of this digest, also by a new version of the library, costs users their checkpoints.
 func TestFinish_AlwaysGivesTheSameBytes(t *testing.T) {
-	layers := "d/ a=1 d/b=>a far->" + strings.Repeat("x", 4090) + " near->a empty gone=1 large=" + strings.Repeat("y", 5000)
-	for i := range 500 {
-		layers += fmt.Sprintf(" d/%d/f=%[1]d d/h%[1]d=>d/%d/f", i, i/2)
-	}
-	image, err := flatten(t, layers+" | .wh.gone d/7/.wh..wh..opq a=2")
-	const want = "0d6ff0351ba5c133e227feda8d82f4091e9a1251748ab35950125f75e2cd37e9"
+	layers := "a=1 e/b=>a far->" + strings.Repeat("x", 4090) + " near->a empty gone=1 large=" + strings.Repeat("y", 5000)
+	layers += " " + strings.Join(crowd(), " ")
+	image, err := flatten(t, layers+" | .wh.gone d/007/.wh..wh..opq a=2")
+	const want = "425dbfe39cbbf8704c63d8b3b0eb2a30b8f09f42bcc49a33822b1d25f7baafb0"
 	if got := fmt.Sprintf("%x", sha256.Sum256(image)); err != nil || got != want {
 		t.Errorf("the digest is %s, want %s; %v", got, want, err)
 	}

@@ -52,14 +52,18 @@ type inode struct {
 	target   string           // of a symbolic link
 	children map[string]*link // of a directory
 	emptied  int              // the last layer that has hidden all earlier children
-	names    uint32           // set by survey
+
+	// Finish sets these.
+	names  uint32
+	kind   byte // as the entry of a directory has it
+	number uint64
 }
 
 // link gives an inode a name.
 type link struct {
 	*inode
-	layer   int  // the last one that has put something here, or below
-	further bool // set by survey: an earlier path has the same inode
+	layer     int  // the last one that has put something here, or below
+	elsewhere bool // set by Finish: it names a directory, or the file of an earlier path
 }
 
 func newDirectory() *inode {

@@ -2,67 +2,97 @@ package rootfs
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
-	"io/fs"
+	"io"
 	"maps"
-	"math"
 	"os"
-	"path"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/erofs/go-erofs"
 )
 
+// pieceNames is how many names the library gets at a time, unless one directory has more.
+const pieceNames = 10_000
+
 // Finish completes the image, and ends the use of the tree. It needs an empty file. Equal layers give equal bytes.
 //
-// The library writes only an outline, without contents and hard links. It knows no hard links, would copy all contents
-// once more, and would put small files into their inodes, where they are no blocks.
+// The library writes only inodes and directories, in pieces. Given the whole tree, it would need 2 KiB of memory for
+// each file, copy all contents once more, and put small ones into their inodes, where they are no blocks. Nor does it
+// know hard links.
 func (t *Tree) Finish(ctx context.Context, scratch *os.File) error {
-	if err := t.contents.keep(ctx, survey(t.root.inode, nil)); err != nil {
+	var s survey
+	s.visit(directory{t.root.inode, t.root.inode})
+	if err := t.contents.keep(ctx, s.live); err != nil {
 		return err
 	}
-	out := buffered{bufio.NewWriterSize(scratch, bufferBytes), scratch}
-	w := erofs.Create(out, erofs.WithBlockSize(blockBytes), erofs.WithBuildTime(0, 0))
-	if err := w.CopyFrom(outline{ctx, &t.root}); err != nil {
-		return err
+	whole := patchwork{end: uint32(t.contents.end / blockBytes)}
+	for rest := s.directories; len(rest) > 0; {
+		n := 0
+		for names := 0; n < len(rest) && names < pieceNames; n++ {
+			names += 1 + len(rest[n].children)
+		}
+		image, err := format(outline(rest[:n]), scratch)
+		if err = cmp.Or(err, ctx.Err()); err == nil {
+			err = whole.add(image, rest[:n])
+		}
+		if err != nil {
+			return err
+		}
+		rest = rest[n:]
 	}
-	if err := errors.Join(w.Close(), out.Flush()); err != nil {
-		return err
-	}
-	info, err := scratch.Stat()
-	if err != nil {
-		return err
-	}
-	image := make([]byte, info.Size())
-	if _, err := scratch.ReadAt(image, 0); err != nil {
-		return err
-	}
-	if err := complete(image, t.root.inode, uint32(t.contents.end/blockBytes-1)); err != nil {
-		return err
-	}
-	_, superErr := t.contents.image.WriteAt(image[:blockBytes], 0)
-	_, err = t.contents.image.WriteAt(image[blockBytes:], t.contents.end)
-	return errors.Join(superErr, err)
+	return whole.write(t.contents.image, t.root.inode)
 }
 
-// survey counts the names of the files below a directory, and appends their contents to live.
-func survey(dir *inode, live []extent) []extent {
-	dir.names = 2
+// directory is one of a finished tree.
+type directory struct {
+	*inode
+	parent *inode
+}
+
+// survey lists a tree in the order of its paths, and counts the names of its files.
+type survey struct {
+	directories []directory
+	live        []extent
+}
+
+func (s *survey) visit(dir directory) {
+	dir.names, s.directories = 2, append(s.directories, dir)
 	for _, name := range slices.Sorted(maps.Keys(dir.children)) {
 		l := dir.children[name]
 		if l.mode.IsDir() {
-			dir.names, live = dir.names+1, survey(l.inode, live)
+			dir.names, l.elsewhere = dir.names+1, true
+			s.visit(directory{l.inode, dir.inode})
 			continue
 		}
 		l.names++
-		if l.further = l.names > 1; !l.further && l.size > 0 {
-			live = append(live, l.extent)
+		if l.elsewhere = l.names > 1; !l.elsewhere && l.size > 0 {
+			s.live = append(s.live, l.extent)
 		}
 	}
-	return live
+}
+
+// format returns the file system of an outline. It overwrites scratch.
+func format(o outline, scratch *os.File) ([]byte, error) {
+	out := buffered{bufio.NewWriterSize(scratch, bufferBytes), scratch}
+	if _, err := out.Seek(0, io.SeekStart); err != nil {
+		return nil, err
+	}
+	w := erofs.Create(out, erofs.WithBlockSize(blockBytes), erofs.WithBuildTime(0, 0))
+	if err := errors.Join(scratch.Truncate(0), w.CopyFrom(o)); err != nil {
+		return nil, err
+	}
+	if err := w.Close(); err != nil {
+		return nil, err
+	}
+	size, err := out.Seek(0, io.SeekEnd)
+	if err != nil {
+		return nil, err
+	}
+	image := make([]byte, size)
+	_, err = scratch.ReadAt(image, 0)
+	return image, err
 }
 
 // buffered joins the many small writes of the library.
@@ -77,70 +107,4 @@ func (b buffered) Seek(offset int64, whence int) (int64, error) {
 		return 0, err
 	}
 	return b.file.Seek(offset, whence)
-}
-
-// outline shows a tree to the library, until ctx ends. All regular files are empty, and each further name of a file
-// shows a new one.
-type outline struct {
-	ctx  context.Context
-	root *link
-}
-
-// at returns the entry at a path that the outline has listed.
-func (o outline) at(name string) entry {
-	l := o.root
-	for part := range strings.SplitSeq(name, "/") {
-		if part != "." {
-			l = l.children[part]
-		}
-	}
-	return entryOf(path.Base(name), l)
-}
-
-// Open implements fs.FS. The library opens no empty file.
-func (outline) Open(string) (fs.File, error) { return nil, errors.ErrUnsupported }
-
-// Stat implements fs.StatFS.
-func (o outline) Stat(name string) (fs.FileInfo, error) { return o.at(name), nil }
-
-// ReadLink returns the target of a symbolic link.
-func (o outline) ReadLink(name string) (string, error) { return o.at(name).file.target, nil }
-
-// ReadDir implements fs.ReadDirFS.
-func (o outline) ReadDir(name string) (entries []fs.DirEntry, _ error) {
-	dir := o.at(name).file
-	for _, child := range slices.Sorted(maps.Keys(dir.children)) {
-		entries = append(entries, fs.FileInfoToDirEntry(entryOf(child, dir.children[child])))
-	}
-	return entries, o.ctx.Err()
-}
-
-// entry implements fs.FileInfo.
-type entry struct {
-	name string
-	file *inode
-}
-
-func entryOf(name string, l *link) entry {
-	if l.further {
-		return entry{name, &inode{modified: time.Unix(0, 0)}}
-	}
-	return entry{name, l.inode}
-}
-
-func (e entry) Name() string       { return e.name }
-func (e entry) Size() int64        { return 0 }
-func (e entry) Mode() fs.FileMode  { return e.file.mode }
-func (e entry) ModTime() time.Time { return e.file.modified }
-func (e entry) IsDir() bool        { return e.file.mode.IsDir() }
-
-func (e entry) Sys() any {
-	f, names := e.file, int(e.file.names)
-	if f.size > math.MaxUint32 {
-		names = math.MaxUint16 + 1 // asks for an extended inode, which has room for the size; patch corrects it
-	}
-	return &erofs.Stat{
-		UID: f.uid, GID: f.gid, Rdev: f.device, Nlink: names, Xattrs: f.attributes,
-		Mtime: uint64(f.modified.Unix()), MtimeNs: uint32(f.modified.Nanosecond()),
-	}
 }
