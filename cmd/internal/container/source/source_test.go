@@ -203,8 +203,8 @@ func TestWrite_StopsReadingALayerThatItRefuses(t *testing.T) {
 	}
 }
 
-// serve answers as a registry with the first image of a layout as solver:a. change may alter each answer. It returns the
-// name of the repository.
+// serve answers as a registry with the first image of a layout as solver:a. change may alter each answer. It returns
+// the name of the repository.
 func serve(t *testing.T, l *imagetest.Layout, change func(*http.Request, http.Header, []byte) []byte) string {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		d := l.Index.Manifests[0]
