@@ -82,6 +82,15 @@ var answers = map[string]table{
 		{"MPI job, s", spread("mpi_s")},
 		{"n", samples("mpi_s")},
 	}},
+	"conversion": {result: "conversion", command: "conversion", columns: []column{
+		{"files", median("files")},
+		{"`pull`, s", spread("pull_s")},
+		{"`tar -xzf`, s", spread("tar_s")},
+		{"and `sync -f`, s", spread("tar_and_sync_s")},
+		{"ratio to `tar` alone", spread("ratio")},
+		{"most memory, MiB", largest("peak_rss_mib")},
+		{"n", samples("ratio")},
+	}},
 	"loss": {result: "loss", command: "loss -guests 2 -n 40", named: []line{
 		{"undisturbed", "arm=nothing"},
 		{"checkpoints", "arm=checkpoints"},
