@@ -109,8 +109,10 @@ func TestImageOf_KeepsFilesOfEverySize(t *testing.T) {
 	}
 	image, err := imageOf(files)
 	check(t, err)
+	path := filepath.Join(t.TempDir(), "seed")
+	check(t, os.WriteFile(path, image, 0o600))
 	for name, want := range files {
-		if got, err := readFile(bytes.NewReader(image), name); err != nil || !bytes.Equal(got, want) {
+		if got, err := ReadFile(path, name); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s has %d bytes, %v; want %d", name, len(got), err, len(want))
 		}
 	}

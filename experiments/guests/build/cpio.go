@@ -1,12 +1,13 @@
 package main
 
 import (
-	"fmt"
 	"io"
 	"io/fs"
 	"path"
 	"slices"
 	"strings"
+
+	"fermata/internal/cpio"
 )
 
 // node is one file, directory, link or device of the image.
@@ -50,46 +51,12 @@ func (t tree) names() []string {
 	return names
 }
 
-// writeTo writes the tree as a cpio archive in the "newc" format, which the kernel
-// unpacks (Documentation/driver-api/early-userspace/buffer-format.rst).
+// writeTo writes the tree as an archive that the kernel unpacks.
 func (t tree) writeTo(w io.Writer) error {
-	for i, name := range t.names() {
+	var entries []cpio.Entry
+	for _, name := range t.names() {
 		n := t[name]
-		if err := writeEntry(w, uint32(i+1), name, n); err != nil {
-			return fmt.Errorf("archive %s: %w", name, err)
-		}
+		entries = append(entries, cpio.Entry{Name: name, Mode: n.mode, Data: n.data, Device: n.rdev})
 	}
-	return writeEntry(w, 0, "TRAILER!!!", node{})
-}
-
-func writeEntry(w io.Writer, inode uint32, name string, n node) error {
-	header := fmt.Sprintf("070701%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x%08x",
-		inode, unixMode(n.mode), 0, 0, 1, 0, len(n.data),
-		0, 0, n.rdev[0], n.rdev[1], len(name)+1, 0)
-	if _, err := io.WriteString(w, pad4(header+name+"\x00")); err != nil {
-		return err
-	}
-	_, err := io.WriteString(w, pad4(string(n.data)))
-	return err
-}
-
-// pad4 appends zeros up to a multiple of four bytes.
-func pad4(s string) string { return s + strings.Repeat("\x00", (4-len(s)%4)%4) }
-
-// unixMode returns mode in the form of stat(2).
-func unixMode(mode fs.FileMode) uint32 {
-	m := uint32(mode.Perm())
-	switch mode.Type() {
-	case fs.ModeDir:
-		m |= 0o040000
-	case fs.ModeSymlink:
-		m |= 0o120000
-	case fs.ModeDevice | fs.ModeCharDevice:
-		m |= 0o020000
-	default:
-		if mode != 0 {
-			m |= 0o100000
-		}
-	}
-	return m
+	return cpio.Write(w, entries)
 }

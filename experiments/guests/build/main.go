@@ -8,6 +8,7 @@
 // The output directory (default build/guest under the module's root) then holds
 //
 //	vmlinuz           the kernel of the package linux-image-*-cloud-amd64, unmodified
+//	modules/          its modules, so that containers can boot it
 //	initrd.img        busybox, virtio modules, Open MPI, QEMU's guest agent and our programs
 //	initrd-apps.img   the same, and HPC Challenge, Redis and its client
 //	initrd-disks.img  busybox, modules for disks and file systems, and programs that use disks

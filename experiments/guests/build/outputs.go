@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -12,7 +13,7 @@ import (
 // outputs are the files that a complete build has in its output directory.
 var outputs = []string{
 	"vmlinuz", "initrd.img", "initrd-apps.img", "initrd-disks.img", "initrd-small.img",
-	"jacobi", "canary", "dirty", "native-jacobi", "openmpi",
+	"jacobi", "canary", "dirty", "native-jacobi", "openmpi", "modules",
 }
 
 // nativeScript runs the guests' MPI program on the host as a single process, with the
@@ -30,6 +31,11 @@ exec "$dir/jacobi" "$@"
 
 func writeOutputs(dir, root, programs string, im *image) error {
 	if err := copyFile(im.kernel, filepath.Join(dir, "vmlinuz"), 0o644); err != nil {
+		return err
+	}
+	modules := filepath.Join(dir, "modules")
+	target, err := filepath.Rel(dir, filepath.Join(root, "lib", "modules"))
+	if err := errors.Join(err, os.RemoveAll(modules), os.Symlink(target, modules)); err != nil {
 		return err
 	}
 	for _, name := range []string{"jacobi", "canary", "dirty"} {
