@@ -128,7 +128,7 @@ REVISION = $(shell git describe --always --abbrev=12 --dirty 2>/dev/null)
 VERSION := $(shell sed -n 's/^const release = "\(.*\)"/\1/p' cmd/internal/app/version.go)
 
 define programs
-$(BUILD) -ldflags '-s -w -X fermata/cmd/internal/app.stamp=$(REVISION)' -o build/ ./cmd/fermata ./cmd/fermata-guest $(1)
+$(BUILD) -ldflags '-s -w -X fermata/cmd/internal/app.stamp=$(REVISION)' -o build/ ./cmd/fermata ./cmd/fermata-guest ./cmd/fermata-init $(1)
 @touch build/fermata
 endef
 

@@ -35,5 +35,6 @@ scripts:
 overrides:
   deb:
     recommends: [qemu-system-x86, ovmf]
+    suggests: [busybox-static, e2fsprogs] # for containers
   rpm:
     recommends: [qemu-kvm-core, edk2-ovmf]

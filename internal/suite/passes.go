@@ -18,6 +18,7 @@ var concurrent = []string{
 	"protocol/wait", "protocol/fault/faultgrpc", "protocol/identity", "protocol/client",
 	"imageio/basefile", "imageio/overlap", "imageio/packstore", "imageio/prune", "imageio/transfer", "imageio/tree",
 	"imageio/vfs/...", "internal/atomicfile", "internal/tcpend", "protocol/attach",
+	"cmd/internal/container/source", "cmd/internal/container/pid1/...",
 }
 
 // serial has the exceptions from concurrent: neither they nor their tests start a goroutine.

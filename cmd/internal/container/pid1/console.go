@@ -1,0 +1,57 @@
+package pid1
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"fermata/cmd/internal/container/pid1/process"
+)
+
+// serialPort is the console. Unlike /dev/console, it can be a controlling terminal.
+const serialPort = "/dev/ttyS0"
+
+// takeConsole makes the console the terminal of our session, so that programs can have its foreground.
+func takeConsole() error {
+	if _, err := unix.Setsid(); err != nil {
+		return fmt.Errorf("begin a session: %w", err)
+	}
+	port, err := os.OpenFile(serialPort, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	return errors.Join(unix.IoctlSetInt(int(port.Fd()), unix.TIOCSCTTY, 1), port.Close())
+}
+
+// start starts a program that writes to the console. Unless it is interactive, it has no input.
+func (g *guest) start(as process.Identity, interactive bool, args ...string) (*process.Process, error) {
+	port, err := os.OpenFile(serialPort, os.O_RDWR, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = port.Close() }()                 // nothing was written
+	if err := port.Chown(int(as.UID), -1); err != nil { // for /dev/stdout
+		return nil, err
+	}
+	c := process.Command{Args: args, As: as, Files: [3]*os.File{port, port, port}, Terminal: process.Foreground}
+	if !interactive {
+		null, err := os.Open(os.DevNull)
+		if err != nil {
+			return nil, err
+		}
+		defer func() { _ = null.Close() }() // only read
+		c.Files[0], c.Terminal = null, process.NoTerminal
+	}
+	return g.table.Start(c)
+}
+
+// drainConsole waits until the console has sent all output. tcdrain would need the terminal's foreground.
+func drainConsole() {
+	poll(time.Minute, func() bool {
+		unsent, err := unix.IoctlGetInt(int(os.Stdout.Fd()), unix.TIOCOUTQ)
+		return err != nil || unsent == 0
+	})
+}

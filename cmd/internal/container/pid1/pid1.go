@@ -1,0 +1,168 @@
+// Package pid1 is the first process of a container's guest. It makes the image the root, sets up the network, runs the
+// program, and serves logins and the guest agent's port.
+package pid1
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+
+	"golang.org/x/sys/unix"
+
+	"fermata/cmd/internal/container/pid1/agent"
+	"fermata/cmd/internal/container/pid1/process"
+	"fermata/cmd/internal/container/pid1/sshd"
+	"fermata/cmd/internal/container/plan"
+	"fermata/protocol/text"
+)
+
+// notSetUp is the status of a guest whose program could not be reached, as with "docker run".
+const notSetUp = 125
+
+// guest is the state of the init.
+type guest struct {
+	plan.Plan
+	table   *process.Table
+	changes *os.File // the root of the writable disk, which no path leads to any more
+	users   users
+}
+
+// Main never returns.
+func Main() {
+	// Any signal without a handler would end a Go program, and with it the guest.
+	signal.Notify(make(chan os.Signal, 1), unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGABRT, unix.SIGPIPE)
+	requests := make(chan os.Signal, 1)
+	signal.Notify(requests, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2) // those of BusyBox's reboot, halt and poweroff
+	g := &guest{table: process.NewTable()}
+	ended := make(chan int, 1)
+	go func() {
+		if status, over := g.run(); over {
+			ended <- status
+		}
+	}()
+	select {
+	case status := <-ended:
+		g.end(status)
+	case s := <-requests:
+		g.shutDown(s == unix.SIGTERM)
+	}
+}
+
+func say(format string, args ...any) {
+	fmt.Printf("\n%s%s\n", plan.Prefix, text.Shown(text.OneLine(fmt.Errorf(format, args...))))
+}
+
+// run returns the status with which the guest has to end, unless it stays.
+func (g *guest) run() (status int, over bool) {
+	if err := g.setUp(); err != nil {
+		say("%v", err)
+		return notSetUp, true
+	}
+	var program *process.Process
+	var err error
+	if len(g.Command) > 0 {
+		if program, err = g.start(g.users.ofProgram(), g.Use == plan.Service, g.Command...); err != nil {
+			say("%v", err)
+			return process.StatusOf(err), true
+		}
+	}
+	if err := errors.Join(loadModules(g.LateModules), os.RemoveAll(plan.Modules)); err != nil {
+		say("%v", err)
+		return notSetUp, true
+	}
+	go g.serveAgent()
+	if program == nil {
+		return 0, false
+	}
+	ending := program.Wait()
+	say("%s %s", g.Command[0], ending)
+	return ending.Status, ending.Status != 0 || g.Use != plan.Host
+}
+
+func (g *guest) setUp() error {
+	written, err := os.ReadFile(plan.File)
+	if err != nil {
+		return err
+	}
+	decoder := json.NewDecoder(bytes.NewReader(written))
+	decoder.DisallowUnknownFields()
+	if err := decoder.Decode(&g.Plan); err != nil {
+		return fmt.Errorf("fermata and fermata-init are of different releases: %w", err)
+	}
+	if g.changes, err = enterImage(g.Plan); err != nil {
+		return err
+	}
+	s, err := readSeed()
+	if err != nil {
+		return fmt.Errorf("read the seed: %w", err)
+	}
+	if err := connect(s); err != nil {
+		return fmt.Errorf("set up the network: %w", err)
+	}
+	if err := errors.Join(raiseLimits(), takeConsole()); err != nil {
+		return err
+	}
+	if g.users, err = g.findUsers(s); err != nil {
+		return err
+	}
+	if err := g.runSetup(); err != nil {
+		return fmt.Errorf("user data: %w", err)
+	}
+	server, err := sshd.Listen(sshd.Config{
+		Address: ":22", Keys: s.keys, Authorized: g.SSHKeys, Table: g.table, Identity: g.users.ofLogin,
+	})
+	if err != nil {
+		return fmt.Errorf("serve logins: %w", err)
+	}
+	go server.Serve()
+	return nil
+}
+
+// raiseLimits gives programs what container engines and MPI libraries expect.
+func raiseLimits() error {
+	return errors.Join(
+		unix.Setrlimit(unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: 1 << 16, Max: 1 << 20}),
+		unix.Setrlimit(unix.RLIMIT_MEMLOCK, &unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY}))
+}
+
+func (g *guest) runSetup() error {
+	if g.Setup == "" {
+		return nil
+	}
+	const path = plan.Dir + "/user-data"
+	if err := os.WriteFile(path, []byte(g.Setup), 0o700); err != nil {
+		return err
+	}
+	root, err := g.users.ofLogin("root")
+	if err != nil {
+		return err
+	}
+	script, err := g.start(root, false, path)
+	if err != nil {
+		return err
+	}
+	if ending := script.Wait(); ending.Status != 0 {
+		return fmt.Errorf("it %s", ending)
+	}
+	return nil
+}
+
+func (g *guest) serveAgent() {
+	a := agent.New(agent.Config{
+		Start: func(args []string) (*process.Process, error) {
+			null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
+			if err != nil {
+				return nil, err
+			}
+			defer func() { _ = null.Close() }() // it has no content
+			return g.table.Start(process.Command{Args: args, As: g.users.ofProgram(), Files: [3]*os.File{null, null, null}})
+		},
+		Disks: func() ([]*os.File, error) { return writableDisks(g.changes) },
+	})
+	if err := a.ServePort(); err != nil {
+		say("hooks will fail: %v", err)
+	}
+}

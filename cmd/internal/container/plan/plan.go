@@ -1,0 +1,58 @@
+// Package plan is what the command line tells the init of a container's guest. Both travel in one initramfs, so they
+// are always of the same release, and nothing here is a format.
+package plan
+
+// The files of the initramfs. They keep their paths once the container is the root.
+const (
+	Dir      = "/.fermata"
+	Init     = Dir + "/init"
+	File     = Dir + "/plan.json"
+	Modules  = Dir + "/modules"
+	Commands = Dir + "/bin"   // precede those of the image
+	Tools    = Dir + "/tools" // BusyBox, for what the image lacks
+	Keys     = Dir + "/keys"  // the init writes it; see login.Keys.Marshal
+
+	// EmptyDisk has those blocks of an empty file system that are not zero. Each follows its offset, which has eight
+	// bytes in little-endian order. The first is that of the superblock.
+	EmptyDisk = Dir + "/empty-disk"
+	// BlockBytes is the size of these blocks.
+	BlockBytes = 4096
+)
+
+// Login is the name by which a login asks for the image's user, who may have none.
+const Login = "container"
+
+// Prefix begins each line that the init prints on the console.
+const Prefix = "fermata-init: "
+
+// Use says what a guest is for. That decides what happens when its program ends.
+type Use string
+
+// The uses.
+const (
+	// Service has the console as its terminal. It powers off after status 0, and crashes after any other.
+	Service Use = "service"
+	// Job powers off after status 0, and ends its batch job with any other.
+	Job Use = "job"
+	// Host is like Job, but stays after status 0, because the job has a command of its own.
+	Host Use = "host"
+)
+
+// Plan is the content of File.
+type Plan struct {
+	Use        Use      `json:"use"`
+	FileSystem string   `json:"file_system"`
+	Modules    []string `json:"modules"` // files in Modules, in the order of loading
+	// LateModules are not needed until the program runs.
+	LateModules []string `json:"late_modules"`
+
+	Apptainer bool     `json:"apptainer"` // the image has scripts that set its environment
+	ImageEnv  []string `json:"image_env"`
+	Env       []string `json:"env"`     // wins over that of the image
+	User      string   `json:"user"`    // USER[:GROUP], by names or numbers; empty: root
+	Dir       string   `json:"dir"`     // empty: none
+	Command   []string `json:"command"` // empty: the guest only serves logins
+
+	Setup   string   `json:"setup"`    // a script that runs as root before the program and before logins
+	SSHKeys []string `json:"ssh_keys"` // lines of authorized_keys
+}
