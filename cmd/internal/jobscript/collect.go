@@ -45,6 +45,7 @@ func (r *run) collect(ctx context.Context, first Shell, history string) error {
 	if err != nil {
 		return err
 	}
+	r.warnOfMemory(ctx, first, r.Guests[0].Name)
 	// If the cluster goes back to a checkpoint, another guest accepts a login, but has the files of an earlier time.
 	var asking sync.Mutex // sshd allows few sessions
 	stillEnded := func(ctx context.Context) error {
@@ -68,6 +69,7 @@ func (r *run) collect(ctx context.Context, first Shell, history string) error {
 				_ = in.Close() // it has run nothing
 				return nil, err
 			}
+			r.warnOfMemory(ctx, in, guest)
 			// If that fails, so does the next command.
 			if full, _ := ask(ctx, in, "look at the disk", "", fullScript, r.started.dir); full != "" {
 				r.warnOfFullDisk(ctx, in, guest, r.started.dir)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"fermata/cmd/internal/shell"
@@ -11,7 +12,7 @@ import (
 	"fermata/protocol/text"
 )
 
-const largerDisk = "give the disk a larger size in the specification, and the next job --fresh"
+const largerDisk = "give the disk a larger size in the specification or with --disk-size, and the next job --fresh"
 
 // follow shows the command's output until it has ended. It returns its status, and the history for package results.
 func (r *run) follow(ctx context.Context, first Shell) (status int, history string, err error) {
@@ -60,4 +61,13 @@ func (r *run) warnOfFullDisk(ctx context.Context, in Shell, guest, dir string) {
 		disk = text.Shown(fmt.Sprintf("%s (mounted on %s)", f[0], strings.Join(f[5:], " ")))
 	}
 	r.Notice("%s has run out of space in guest %s, so results may be incomplete; %s", disk, guest, largerDisk)
+}
+
+// warnOfMemory explains a status of 137, and a rank of mpirun that has vanished.
+func (r *run) warnOfMemory(ctx context.Context, in Shell, guest string) {
+	answer, _ := ask(ctx, in, "look at the memory", "", memoryScript, r.started.guest(guest).Listing) // it is a hint
+	if n, _ := strconv.Atoi(strings.TrimSpace(answer)); n > 0 {
+		r.Notice("guest %s has run out of memory, and its kernel has killed processes (%d); give the guests more, "+
+			"and the next job --fresh", guest, n)
+	}
 }

@@ -15,7 +15,8 @@ import "fermata/cmd/internal/results"
 //
 // A symbolic link appears at once with its content, only one process can create it, and it fits on a full disk. The
 // files are stdout, stderr and hosts, and host.TOKEN with the baseline of package results. Each guest has
-// staged.TOKEN.GUEST, its listing. A job of 78b78aa6 or earlier has only begun, status, stdout, stderr and hosts.
+// staged.TOKEN.GUEST, its listing, and a link of that name with .kills, for memoryScript.
+// A job of 78b78aa6 or earlier has only begun, status, stdout, stderr and hosts.
 
 const (
 	stateInHome = ".fermata-job"
@@ -34,10 +35,10 @@ fi
 
 // prepareScript makes the working directory, $1. It says whether the guest has its listing, $2, or else whether the
 // directory has the mark of the token $3.
-const prepareScript = `mkdir -p -- "$1" || exit
-if [ -e "$HOME/$2" ]; then printf staged
-elif [ "$(readlink -- "$1/` + results.Marker + `")" = "$3" ]; then printf shared
-fi`
+const prepareScript = killsFunction + `mkdir -p -- "$1" || exit
+[ ! -e "$HOME/$2" ] || { printf staged; exit; }
+mkdir -p "$state" && ln -sfn "$(kills)" "$HOME/$2.kills"
+[ "$(readlink -- "$1/` + results.Marker + `")" != "$3" ] || printf shared`
 
 // markScript lets other guests see that they share the working directory, $1, with the first.
 const markScript = `cd -- "$1" && rm -f ` + results.Marker + ` && ln -s "$2" ` + results.Marker
@@ -152,6 +153,13 @@ done`
 
 // diskScript prints the line of df for a directory.
 const diskScript = `df -P -- "$1" | tail -n 1`
+
+// killsFunction prints how many processes the kernel has killed for lack of memory.
+const killsFunction = `kills() { grep '^oom_kill ' /proc/vmstat | { read -r name count; echo "${count:-0}"; }; }
+`
+
+// memoryScript prints how many of these it has killed since the guest with the listing $1 was staged.
+const memoryScript = killsFunction + `before=$(readlink "$HOME/$1.kills") && echo $(($(kills) - before))`
 
 // statusScript prints the status, if there is one, and the history. $1 becomes that if there is none yet.
 const statusScript = `readlink "$state/status" || readlink "$(readlink "$state/spare")/status" || exit 0
