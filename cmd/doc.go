@@ -1,5 +1,5 @@
 // Package cmd has no code. Below it are the programs: fermata, the one binary of operators and
-// daemons, and fermata-guest, which runs inside a guest. Their code is in cmd/internal.
+// daemons, and fermata-guest and fermata-init, which run inside guests. Their code is in cmd/internal.
 //
 // The commands, by what they work on:
 //
@@ -8,7 +8,7 @@
 //	campaign    series of trials with faults, from one checkpoint
 //	bench       what checkpoints cost on a site
 //	repo        a repository, without a coordinator
-//	container   images of containers, and their cache
+//	container   containers as guests: their images, their cache and their init
 //	batch       batch jobs: hooks and job scripts
 //	machine     this machine and its certificates
 //	setup       the first configuration of a machine
@@ -17,7 +17,7 @@
 // The work behind them:
 //
 //	access      logins to guests: commands, files and ports
-//	upspec      the specification that the flags of "up" stand for
+//	upspec      the specification that the flags of "up" or of a job stand for
 //	teardown    the removal of a cluster, for "down"
 //	reboot      the reboot of one guest, and its evidence
 //	cloudinit   whether cloud-init has ended in a guest, and how

@@ -26,9 +26,9 @@ import (
 	"fermata/vmm/qemu"
 )
 
-// defaultAllowedPaths are the directories whose files a specification may name unless the
+// DefaultAllowedPaths returns the directories whose files a specification may name unless the
 // configuration says otherwise. FHS 3.0 puts data of services and kernels there.
-var defaultAllowedPaths = []string{"/srv", "/boot"}
+func DefaultAllowedPaths() []string { return []string{"/srv", "/boot"} }
 
 // Config configures an agent. The zero value of an optional field selects the default stated beside
 // it.
@@ -154,7 +154,7 @@ func (c *Config) applyDefaults() error {
 		c.Jobs = admission.DefaultDir
 	}
 	if c.AllowedPaths == nil {
-		c.AllowedPaths, c.defaultPaths = defaultAllowedPaths, true
+		c.AllowedPaths, c.defaultPaths = DefaultAllowedPaths(), true
 	}
 	if c.Logger == nil {
 		c.Logger = hclog.NewNullLogger()

@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -73,6 +74,9 @@ func Sent(yaml []byte) (s *Spec, canonical []byte, err error) {
 	if s, err = decodeWhole(&reading{file: "specification"}, yaml); err != nil {
 		return nil, nil, err
 	}
+	if err := s.refuseContainers(); err != nil {
+		return nil, nil, err
+	}
 	// Relative paths would refer to the working directory of this process.
 	if err := s.RequireAbsolutePaths(); err != nil {
 		return nil, nil, fault.Wrap(fault.Invalid, err, "")
@@ -110,7 +114,7 @@ func decodeSpec(root place) *Spec {
 		missing(root, "guests")
 	}
 	for _, why := range s.gatewayProblems() {
-		f["networks"].problem("%s", why)
+		cmp.Or(f["networks"], root).problem("%s", why)
 	}
 	if s.Has(outside.Hold) && s.Has(outside.HoldReplicated) {
 		f["networks"].problem("a cluster cannot have both %s and %s", outside.Hold, outside.HoldReplicated)
@@ -271,6 +275,9 @@ func (s *Spec) decodeGuests(at, defaults place) {
 			continue
 		}
 		template := decodeTemplate(e.keys)
+		if template.guestBase.Container != nil {
+			s.completeContainer(template, e)
+		}
 		template.check(e.at)
 		for _, name := range e.names {
 			g := template.guest(variables{name: name, index: len(s.Guests) + 1, count: total})

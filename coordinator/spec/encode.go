@@ -119,7 +119,7 @@ func (g *Guest) leastBytes() int {
 	for _, d := range g.Disks {
 		n += len(d.Path)
 	}
-	n += g.CloudInit.bytes()
+	n += g.CloudInit.bytes() + g.Container.bytes()
 	if g.Hooks != nil {
 		for _, word := range slices.Concat(g.Hooks.Before, g.Hooks.After) {
 			n += len(word) + len(", ")

@@ -67,6 +67,11 @@ var guestTable = []key{
 	},
 	plain("cpu_requested", place.cpu, func(g *Guest) *string { return &g.RequestedCPU }, nil),
 	{
+		name:  "container",
+		read:  func(t *template, p place) { t.guestBase.Container = decodeContainer(p) },
+		write: written(func(g *Guest) *fileContainer { return g.Container.file() }),
+	},
+	{
 		name:  "kernel",
 		read:  func(t *template, p place) { t.kernel = pathAt(p) },
 		write: written(func(g *Guest) string { return escape(g.Kernel) }),

@@ -148,6 +148,8 @@ type Guest struct {
 	WatchdogDevice bool   // the guest has a device that ends it if it hangs
 	Hooks          *Hooks // nil: none; shared between guests
 
+	Container *Container // nil: none; shared between guests
+
 	Firmware              string     // bios or uefi; empty: what the disks need
 	Display, RNG, VMGenID Choice     // see Spec.AddStandardDevices
 	CloudInit             *CloudInit // nil: no seed; shared between guests

@@ -146,7 +146,7 @@ func (t *template) check(at place) {
 	if t.guestBase.CloudInit != nil && len(t.disks) == maxDisks {
 		at.problem("with cloud_init, a guest has at most %d disks, because its seed is one, too", maxDisks-1)
 	}
-	if t.kernel.text == "" && !t.kernel.bad {
+	if t.kernel.text == "" && !t.kernel.bad && t.guestBase.Container == nil {
 		if t.initrd.text != "" {
 			t.initrd.at.problem("an initrd needs a kernel")
 		}

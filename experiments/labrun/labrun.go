@@ -53,6 +53,7 @@ type Lab struct {
 	Nodes   int      // number of nodes
 	Args    []string // additional arguments of `fermata lab`
 	Prefix  []string // optional command that gets the lab's command line as arguments and executes it
+	Env     []string // further variables for operator commands, as NAME=VALUE
 
 	cmd  *exec.Cmd
 	done chan error // gets the result of the lab's process; has room for one value
@@ -125,6 +126,7 @@ func (l *Lab) Command(ctx context.Context, progress io.Writer, into any, args ..
 // command is Command without a time limit.
 func (l *Lab) command(ctx context.Context, progress io.Writer, into any, args ...string) error {
 	cmd := exec.CommandContext(ctx, l.Fermata, append([]string{"--lab", l.Dir}, args...)...)
+	cmd.Env = append(os.Environ(), l.Env...)
 	// Interrupt the command as Ctrl-C does, which leaves guests running.
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.WaitDelay = 20 * time.Second

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fermata/cmd/internal/container/plan"
 	"fermata/protocol/text"
 )
 
@@ -99,8 +100,10 @@ func (s *Session) Execute(ctx context.Context, c Command) (status int, err error
 	}
 }
 
-// killAll sends SIGTERM to the process groups of the other children of the sshd that runs it.
-const killAll = `for f in $(grep -l "^PPid:[[:space:]]*$PPID\$" /proc/[0-9]*/status); do ` +
+// killAll sends SIGTERM to the process groups of the other children of the sshd that runs it. The init of a
+// container is that sshd, too, but it delivers signals, and its children are all programs of the guest.
+const killAll = `[ ! -e ` + plan.Init + ` ] || exit; ` +
+	`for f in $(grep -l "^PPid:[[:space:]]*$PPID\$" /proc/[0-9]*/status); do ` +
 	`p=${f#/proc/}; p=${p%/status}; [ $p = $$ ] || kill -TERM -$p; done`
 
 // terminate sends SIGTERM to the command of a channel, and gives it a moment to end.

@@ -60,6 +60,8 @@ type Config struct {
 	// later attempt after its context has ended.
 	Work    func(ctx context.Context, cluster string) (status int, err error)
 	WorksIn string
+	// Began, if set, is called once the guests run, from a checkpoint or not. Its error ends the attempt.
+	Began func(restarted bool) error
 
 	Console    io.Writer                        // gets whole lines
 	RawConsole bool                             // keep the escape sequences in them
@@ -237,14 +239,26 @@ func (a *attempt) bringUp(ctx context.Context) error {
 		for _, warning := range slices.Concat(report.GetSkipped(), report.GetWarnings()) {
 			a.Notice("%s", warning)
 		}
-		return nil
+		return a.began(true)
 	}
 	a.cluster = result.GetCluster().GetName()
 	a.Notice("started %s in %s", a.cluster, took)
 	if a.Requeued && result.GetCluster().GetSchedule().GetLastUnixNs() == 0 {
 		a.Notice("no earlier attempt of this job has left a checkpoint, so the guests have booted afresh")
 	}
-	return nil
+	return a.began(false)
+}
+
+// began returns an error that does not pass, because another attempt would fare no better.
+func (a *attempt) began(restarted bool) error {
+	if a.Began == nil {
+		return nil
+	}
+	err := a.Began(restarted)
+	if err != nil && passing(err) {
+		return fault.New(fault.Invalid, "%v", err)
+	}
+	return err
 }
 
 // follow waits until the guests have finished, or the job has to leave.

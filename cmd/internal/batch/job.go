@@ -126,11 +126,11 @@ func resultOf(events grpc.ServerStreamingClient[api.Event], err error) (*api.Eve
 
 func newRunCommand(o *verb.Operator) *cobra.Command {
 	var n names
-	r := runner{env: o.Env}
+	r := runner{env: o.Env, op: o}
 	var launcher, requeue string
 	var limit time.Duration
 	c := &cobra.Command{
-		Use:   "run SPECIFICATION --job ID [-- COMMAND...]",
+		Use:   "run [SPECIFICATION] --job ID [-- COMMAND...]",
 		Short: "Run a cluster in this job, or continue it",
 		Long: runText + `
 
@@ -140,7 +140,7 @@ SIGTERM, so that a job that was deleted does not come back.`,
 		Example: `  fermata job run cluster.yaml --job "$PBS_JOBID" --time 4h \
     --nodes 4 --launcher 'pbsdsh --' --requeue 'qrerun $PBS_JOBID'`,
 		Args: r.script.takeArguments,
-		RunE: func(c *cobra.Command, args []string) error {
+		RunE: func(c *cobra.Command, _ []string) error {
 			var end time.Time
 			if limit > 0 {
 				end = time.Now().Add(limit)
@@ -154,7 +154,7 @@ SIGTERM, so that a job that was deleted does not come back.`,
 				return app.Usagef("--nodes %d: want 1, or more together with --launcher", r.request.Nodes)
 			}
 			r.allocation.Nodes = r.request.Nodes
-			return r.run(c.Context(), args[0])
+			return r.run(c.Context())
 		},
 	}
 	n.addFlags(c)

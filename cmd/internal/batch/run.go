@@ -43,7 +43,7 @@ Under KVM, an attempt fails if its nodes have processors of another vendor than
 those of the checkpoint, which is kept. So ask the batch system for one kind of
 node. --any-cpu-vendor insists, at the risk of crashes and wrong results.
 
-` + scriptText
+` + scriptText + "\n\n" + containerText
 
 const notAdmitted = "the prolog has not run or has failed; ask the administrator to run fermata slurm doctor on this node"
 
@@ -59,6 +59,7 @@ var atWalltimeNames = []string{atRequeue, atEnd, atIgnore}
 // runner runs one attempt of a job in some batch system.
 type runner struct {
 	env *app.Env
+	op  *verb.Operator
 
 	request          api.BeginAttemptRequest
 	atWalltime       string
@@ -66,6 +67,7 @@ type runner struct {
 	margin, patience time.Duration
 	script           script
 	allocation       spec.Allocation
+	containers       *containers // nil: the job has none
 
 	id          string
 	key         string   // as the user has given it
@@ -108,15 +110,33 @@ func (r *runner) check() error {
 	return errors.Join(errs...)
 }
 
-func (r *runner) run(ctx context.Context, specFile string) (err error) {
+// prepare makes the request's specification, and the script.
+func (r *runner) prepare(ctx context.Context) (err error) {
+	var s *spec.Spec
+	if r.script.specFile != "" {
+		s, err = cluster.ReadSpec(r.env, r.script.specFile, sync.OnceValue(r.firstAllocation))
+	} else {
+		s, err = r.script.container.Spec(r.firstAllocation())
+	}
+	if err != nil {
+		return err
+	}
+	if !s.HasContainers() {
+		r.request.SpecYaml, err = s.Encode()
+	} else if r.containers, err = r.resolve(ctx, s); err == nil {
+		r.request.SpecYaml = []byte(r.containers.now.Resolved)
+	}
+	if err != nil || r.script.Command == nil {
+		return err
+	}
+	return r.prepareScript()
+}
+
+func (r *runner) run(ctx context.Context) error {
 	if err := r.check(); err != nil {
 		return err
 	}
-	if _, r.request.SpecYaml, err = cluster.LoadJobSpec(r.env, specFile, sync.OnceValue(r.firstAllocation)); err == nil &&
-		r.script.Command != nil {
-		err = r.prepareScript()
-	}
-	if err != nil {
+	if err := r.prepare(ctx); err != nil {
 		return err
 	}
 	result, err := r.lead(ctx, remote.JobsDir(r.env.Getenv))
@@ -220,6 +240,9 @@ func (r *runner) lead(ctx context.Context, jobs admission.Dir) (attempt.Result, 
 	}
 	if r.script.Command != nil {
 		r.script.configure(&cfg, remote.JobTarget(job), r.key)
+	}
+	if r.containers != nil {
+		r.configureContainers(&cfg)
 	}
 	return attempt.Run(ctx, cfg)
 }

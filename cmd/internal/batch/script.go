@@ -57,6 +57,9 @@ var variableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 // script is the command that a job runs in its first guest, if it has one.
 type script struct {
 	jobscript.Job
+	specFile  string // empty: the job has container instead
+	container containerFlags
+	dirGiven  bool
 	variables []string // as given
 	console   bool
 	linkLimit string // as given
@@ -77,6 +80,7 @@ func (s *script) addFlags(c *cobra.Command) {
 	f.BoolVar(&s.FollowLinks, "follow-links", false, "copy the content of links among the inputs")
 	f.StringSliceVar(&s.SkipGuests, "skip-guest", nil, "`GUEST` whose results are not needed")
 	f.StringVar(&s.linkLimit, "link-limit", "10GiB", "`SIZE` that a link may bring back")
+	s.container.add(c)
 	f.VarPF(&helpFlag{flags: f}, "help", "h", "help for "+c.Name()).NoOptDefVal = "true"
 }
 
@@ -99,7 +103,7 @@ func (h *helpFlag) String() string {
 	if words < 0 {
 		words = h.flags.NArg()
 	}
-	return strconv.FormatBool(h.given && words <= 1)
+	return strconv.FormatBool(h.given && (words == 0 || words == 1 && !h.flags.Changed("container")))
 }
 
 // Type implements pflag.Value.
@@ -107,8 +111,10 @@ func (*helpFlag) Type() string { return "bool" }
 
 // takeArguments checks the arguments of a command that runs a job, and keeps those after the dashes.
 func (s *script) takeArguments(c *cobra.Command, args []string) error {
-	dash := c.ArgsLenAtDash()
-	if dash == 0 && len(args) == 1 { // the dashes protect the name of the specification
+	dash, wanted := c.ArgsLenAtDash(), []string{"SPECIFICATION"}
+	if s.dirGiven = c.Flags().Changed("dir"); c.Flags().Changed("container") {
+		wanted = nil
+	} else if dash == 0 && len(args) == 1 { // the dashes protect the name of the specification
 		dash = -1
 	}
 	if dash >= 0 {
@@ -122,11 +128,17 @@ func (s *script) takeArguments(c *cobra.Command, args []string) error {
 		}
 	}
 	s.again = func(key string) string { return lineWithKey(c, key, args, s.Command) }
-	err := verb.Names("SPECIFICATION")(c, args)
-	if len(args) > 1 {
+	switch err := verb.Names(wanted...)(c, args); {
+	case len(args) > 1:
 		return fault.WithHint(err, "put -- before a command")
+	case len(args) > len(wanted):
+		return fault.WithHint(err, "put -- before a command; a specification has the key container instead of the flag")
+	case err != nil:
+		return err
+	case len(args) == 1:
+		s.specFile = args[0]
 	}
-	return err
+	return s.container.check(c)
 }
 
 // lineWithKey returns the command line of c for another job, which continues the cluster of a key.
@@ -152,6 +164,9 @@ func lineWithKey(c *cobra.Command, key string, args, command []string) string {
 // prepareScript completes the job's script, and checks it against the specification.
 func (r *runner) prepareScript() (err error) {
 	s := &r.script
+	if r.containers != nil {
+		s.adaptTo(r.containers)
+	}
 	if s.WorkDir = strings.TrimPrefix(s.WorkDir, "~/"); s.WorkDir == "" || s.BootTime <= 0 {
 		return app.Usagef("--dir must not be empty, and --boot-time must be positive")
 	}

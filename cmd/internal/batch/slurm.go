@@ -19,10 +19,10 @@ import (
 var jobOptions = []string{"key", "interval", "at-walltime", "margin"}
 
 func newSlurmRunCommand(o *verb.Operator) *cobra.Command {
-	r := runner{env: o.Env, passesInput: true, requeuesAlways: true}
+	r := runner{env: o.Env, op: o, passesInput: true, requeuesAlways: true}
 	var group int
 	c := &cobra.Command{
-		Use:   "run SPECIFICATION [-- COMMAND...]",
+		Use:   "run [SPECIFICATION] [-- COMMAND...]",
 		Short: "Run a cluster in this job, or continue it",
 		Long: runText + `
 
@@ -32,9 +32,10 @@ later job can continue it. Each task of an array has a cluster of its own.
 --key, --interval, --at-walltime and --margin can also be set by variables such
 as FERMATA_AT_WALLTIME, or by --comment=fermata:key=sim,interval=10m of sbatch.`,
 		Example: `  sbatch -N 4 -t 4:00:00 --wrap 'exec fermata slurm run cluster.yaml'
-  fermata slurm run cluster.yaml --in solver --in data -- ./solve.sh`,
+  fermata slurm run cluster.yaml --in solver --in data -- ./solve.sh
+  fermata slurm run --container solver.sif --in data -- mpirun ./solve`,
 		Args: r.script.takeArguments,
-		RunE: func(c *cobra.Command, args []string) error {
+		RunE: func(c *cobra.Command, _ []string) error {
 			slurm.EnsurePath()
 			job, err := slurm.JobOf(o.Env.Getenv)
 			if err == nil && c.Flags().Changed("het-group") {
@@ -66,7 +67,7 @@ as FERMATA_AT_WALLTIME, or by --comment=fermata:key=sim,interval=10m of sbatch.`
 			r.id, r.key, r.request.Nodes = job.ID, cmp.Or(r.request.Key, job.ID), uint32(max(job.Nodes, 1))
 			r.request.Origin, r.launcher, r.end, r.requeued = job.Origin, job.Launcher(), job.End, job.Restarts > 0
 			r.allocation = job.Allocation()
-			return r.run(c.Context(), args[0])
+			return r.run(c.Context())
 		},
 	}
 	r.addFlags(c)

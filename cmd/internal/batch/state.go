@@ -42,7 +42,7 @@ func (r *runner) forgetState(succeeded bool) {
 		}
 	}
 	if succeeded || r.key == r.id {
-		_ = os.Remove(r.allocationFile()) // most jobs have none
+		_, _ = os.Remove(r.allocationFile()), os.Remove(r.bootedFile()) // most jobs have none
 	}
 	if succeeded && r.script.StateDir != "" {
 		_ = r.script.ForgetResults() // a job that begins anew forgets them, too

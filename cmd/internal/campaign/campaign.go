@@ -26,8 +26,12 @@ import (
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
 	"fermata/cmd/internal/campaign/trial"
+	"fermata/cmd/internal/container"
+	"fermata/cmd/internal/container/plan"
+	"fermata/cmd/internal/progress"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
+	"fermata/coordinator/spec"
 	"fermata/internal/yamlwalk"
 	"fermata/protocol/text"
 	"fermata/protocol/typed"
@@ -71,7 +75,7 @@ func (o operator) call(ctx context.Context, do string, f *scenario.File, work fu
 		return verb.Attempt(do, app.Cause(ctx, err))
 	}
 	m := newMeter(o.Env, o.Progress)
-	err = work(engine.Config{Operator: conn, File: f, Env: o.hostEnv(), Observer: m})
+	err = work(engine.Config{Operator: conn, File: f, Env: o.hostEnv(), Observer: m, Resolve: o.resolve})
 	m.close()
 	if err != nil && errors.Is(context.Cause(ctx), app.ErrInterrupted) {
 		if errors.Is(err, trial.ErrNotCleared) {
@@ -80,6 +84,14 @@ func (o operator) call(ctx context.Context, do string, f *scenario.File, work fu
 		err = app.ErrInterrupted
 	}
 	return errors.Join(o.listed(do, err), conn.Close())
+}
+
+// resolve draws no bars, because the meter has the terminal.
+func (o operator) resolve(ctx context.Context, s *spec.Spec) (kernels []string, _ error) {
+	quiet := *o.Operator
+	quiet.Progress = progress.None
+	resolved, err := container.Resolve(ctx, &quiet, s, plan.Service)
+	return resolved.Kernels, err
 }
 
 // listed prints several mistakes in a file as lines that editors understand, and returns their number instead.

@@ -20,16 +20,21 @@ func newClusterCheckCommand(o *operator) *cobra.Command {
 with all defaults, one entry for each guest, and absolute paths. The output is a
 valid specification. The command needs no coordinator and changes nothing.
 
-It warns of kernels and disk images on this machine that a node would refuse.`,
+It warns of kernels and disk images on this machine that a node would refuse. It
+does not look at the images of containers.`,
 		Example: `  fermata cluster check -f configs/cluster.yaml
   fermata cluster check -f cluster.yaml -o json | jq '.guests[].memory'`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			_, canonical, err := LoadSpec(o.Env, file)
+			s, err := ReadSpec(o.Env, file, nil)
 			if err != nil {
 				return err
 			}
-			warnOfFiles(c.Context(), o.Env, canonical)
+			warnOfFiles(c.Context(), o.Env, s)
+			canonical, err := s.Encode()
+			if err != nil {
+				return err
+			}
 			if o.Format == render.JSON {
 				if canonical, err = asJSON(canonical); err != nil {
 					return fmt.Errorf("convert specification: %w", err)

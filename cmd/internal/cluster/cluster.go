@@ -3,12 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"io"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -21,11 +15,8 @@ import (
 	"fermata/cmd/internal/teardown"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
-	"fermata/coordinator/spec"
 	"fermata/protocol/api"
-	"fermata/protocol/fault"
 	"fermata/protocol/text"
-	"fermata/protocol/typed"
 )
 
 func newClusterCommand(o *operator) *cobra.Command {
@@ -57,12 +48,16 @@ problem with its line. Relative paths are relative to the specification file.`,
   generate-spec | fermata cluster create -f -`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			name, data, err := LoadSpec(o.Env, file)
+			s, err := ReadSpec(o.Env, file, nil)
 			if err != nil {
 				return err
 			}
-			warnOfFiles(c.Context(), o.Env, data)
-			return o.Call(c.Context(), "create cluster "+name, func(conn *remote.Conn) error {
+			warnOfFiles(c.Context(), o.Env, s)
+			data, err := o.toSend(c.Context(), s)
+			if err != nil {
+				return err
+			}
+			return o.Call(c.Context(), "create cluster "+s.Name, func(conn *remote.Conn) error {
 				cluster, err := conn.CreateCluster(c.Context(), &api.CreateClusterRequest{SpecYaml: data})
 				if err != nil {
 					return err
@@ -74,59 +69,6 @@ problem with its line. Relative paths are relative to the specification file.`,
 	c.Flags().StringVarP(&file, "file", "f", "", "specification `FILE`, or - for standard input")
 	verb.Require(c, "file")
 	return o.Reads(c)
-}
-
-// LoadSpec reads and checks a specification. It returns the name of the cluster, and the
-// specification with defaults filled in and absolute paths.
-func LoadSpec(env *app.Env, file string) (name string, data []byte, err error) {
-	return LoadJobSpec(env, file, nil)
-}
-
-// LoadJobSpec is LoadSpec in a batch job, whose allocation may size the guests.
-func LoadJobSpec(env *app.Env, file string, allocation func() spec.Allocation) (name string, data []byte, err error) {
-	in, dir := io.NopCloser(env.Stdin), "."
-	shown := "standard input"
-	if file != "-" {
-		shown, dir = file, filepath.Dir(typed.Settled(file))
-		in, err = os.Open(file)
-		if errors.Is(err, fs.ErrNotExist) {
-			return "", nil, fault.Wrap(fault.NotFound, err, "read specification")
-		}
-		if err != nil {
-			return "", nil, fmt.Errorf("read specification: %w", err)
-		}
-	}
-	defer in.Close() // only read
-	raw, err := io.ReadAll(io.LimitReader(in, spec.MaxBytes+1))
-	if err != nil {
-		return "", nil, fmt.Errorf("read specification %s: %w", shown, err)
-	}
-	if dir, err = typed.Abs(dir); err != nil {
-		return "", nil, fmt.Errorf("resolve paths of %s: %w", shown, err)
-	}
-	s, notices, err := spec.Read(shown, raw, spec.Origin{Dir: dir, Getenv: env.Getenv, Allocation: allocation})
-	if err != nil {
-		return "", nil, specError(env, shown, err)
-	}
-	for _, notice := range notices {
-		env.Notice("%s", notice)
-	}
-	if data, err = s.Encode(); err != nil {
-		return "", nil, fmt.Errorf("encode specification %s: %w", shown, err)
-	}
-	return s.Name, data, nil
-}
-
-// specError turns the problems of a specification into an error. If there are several, it
-// prints each on its own line as FILE:LINE, which editors understand, and returns their
-// number.
-func specError(env *app.Env, file string, err error) error {
-	var problems *spec.Problems
-	if !errors.As(err, &problems) || len(problems.List) < 2 {
-		return app.Usage(err)
-	}
-	fmt.Fprintln(env.Stderr, problems.Error())
-	return app.Usagef("read specification %s: %d problems", file, len(problems.List)+problems.Omitted)
 }
 
 func newClusterListCommand(o *operator) *cobra.Command {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 	"time"
 
 	"fermata/cmd/internal/app"
@@ -18,15 +19,12 @@ const filesBudget = 10 * time.Second
 
 // warnOfFiles prints a warning for each file of a specification that a node would refuse. Only the nodes can
 // decide: this machine may lack a file, or have another one at its path.
-func warnOfFiles(ctx context.Context, env *app.Env, canonical []byte) {
-	s, err := spec.Stored("", canonical)
-	if err != nil {
-		return // LoadSpec has checked it
-	}
+func warnOfFiles(ctx context.Context, env *app.Env, s *spec.Spec) {
+	guests := slices.Clone(s.Guests) // the look may outlast this call
 	ctx, cancel := context.WithTimeout(ctx, filesBudget)
 	defer cancel()
 	found := make(chan []error, 1)
-	go func() { found <- unfitFiles(ctx, s) }() // left behind if it hangs; the command ends soon
+	go func() { found <- unfitFiles(ctx, guests) }() // left behind if it hangs; the command ends soon
 	select {
 	case errs := <-found:
 		for _, err := range errs {
@@ -36,7 +34,7 @@ func warnOfFiles(ctx context.Context, env *app.Env, canonical []byte) {
 	}
 }
 
-func unfitFiles(ctx context.Context, s *spec.Spec) (errs []error) {
+func unfitFiles(ctx context.Context, guests []spec.Guest) (errs []error) {
 	type use struct {
 		path, with string
 		data       bool
@@ -50,15 +48,16 @@ func unfitFiles(ctx context.Context, s *spec.Spec) (errs []error) {
 		}
 		seen[u] = true
 	}
-	for _, g := range s.Guests {
+	for _, g := range guests {
+		hasKernel := g.Kernel != "" || g.Container != nil
 		once(use{path: g.Kernel, with: g.Initrd}, func() error { return checkBootFiles(ctx, g.Kernel, g.Initrd) })
 		for i, d := range g.Disks {
-			once(use{d.Path, d.Format, i > 0 || g.Kernel != ""}, func() error {
+			once(use{d.Path, d.Format, i > 0 || hasKernel}, func() error {
 				chain, err := diskfile.Open(d.Path, diskfile.Format(d.Format))
 				if err != nil {
 					return err
 				}
-				return errors.Join(chain.Check(ctx, i > 0 || g.Kernel != ""), chain.Close())
+				return errors.Join(chain.Check(ctx, i > 0 || hasKernel), chain.Close())
 			})
 		}
 	}

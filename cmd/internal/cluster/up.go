@@ -29,13 +29,17 @@ func newUpCommand(o *operator) *cobra.Command {
 	var waits, cloudInit bool
 	var timeout time.Duration
 	c := &cobra.Command{
-		Use:   "up [CLUSTER]",
+		Use:   "up [CLUSTER] [-- COMMAND...]",
 		Short: "Create and start a cluster, and wait for its guests",
 		Long: `Create a cluster, start it, and wait until its guests accept a login.
 
 With --image, the guests are named g1, g2 and so on. They boot from a cloud
 image that "fermata image add" has stored, and share a network with a gateway.
 cloud-init gives them their names and the keys for "fermata ssh".
+
+With --container, they run the entry point of a container's image instead, or a
+COMMAND; "fermata container pull --help" lists the sources. The console has its
+output. A guest powers off if that ends with status 0, and fails otherwise.
 
 With --file, a specification describes the cluster, and CLUSTER replaces its
 name. The command waits only for guests that have cloud_init and a gateway.
@@ -64,8 +68,11 @@ The old cluster keeps running until you take it down.`,
 		Example: `  fermata up sim --image debian --count 3
   fermata up sim --image debian --memory 8GiB --user-data setup.yaml
   fermata up sim --image debian --user-data setup.yaml --wait-cloud-init
+  fermata up sim --container docker://debian:12 -- sleep infinity
   fermata up -f cluster.yaml`,
-		Args: verb.Names("[CLUSTER]"),
+	}
+	c.Args = func(c *cobra.Command, args []string) error {
+		return verb.Names("[CLUSTER]")(c, f.TakeCommand(args, c.ArgsLenAtDash()))
 	}
 	described := f.Define()
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -75,11 +82,7 @@ The old cluster keeps running until you take it down.`,
 		if cloudInit && !waits {
 			return app.Usagef("--wait-cloud-init cannot be combined with --wait=false")
 		}
-		canonical, err := o.specToUp(c.Context(), &f, described, file, args)
-		if err != nil {
-			return err
-		}
-		s, _, err := spec.Sent(canonical)
+		s, err := o.specToUp(c.Context(), &f, described, file, f.TakeCommand(args, c.ArgsLenAtDash()))
 		if err != nil {
 			return err
 		}
@@ -87,10 +90,17 @@ The old cluster keeps running until you take it down.`,
 		if cloudInit && (len(guests) == 0 || unseen) {
 			return app.Usagef("--wait-cloud-init needs guests with cloud_init, and a gateway on a network of each")
 		}
+		containers := containersOf(s)
+		canonical, err := o.toSend(c.Context(), s)
+		if err != nil {
+			return err
+		}
 		return o.Call(c.Context(), "bring up cluster "+s.Name, func(conn *remote.Conn) error {
 			cluster, err := o.createAndStart(c.Context(), conn, s.Name, canonical)
 			if err == nil && waits && len(guests) > 0 {
-				err = o.awaitBoot(c.Context(), conn, guests, timeout, cloudInit)
+				err = watching(c.Context(), conn, s.Name, containers, func(ctx context.Context) error {
+					return o.awaitBoot(ctx, conn, guests, timeout, cloudInit)
+				})
 			}
 			if err != nil {
 				return err
@@ -106,12 +116,12 @@ The old cluster keeps running until you take it down.`,
 	return o.Follows(c)
 }
 
-// specToUp returns the canonical specification from the file, or else from the flags in described.
+// specToUp returns the specification from the file, or else from the flags in described.
 func (o *operator) specToUp(ctx context.Context, f *upspec.Flags, described *pflag.FlagSet, file string,
-	args []string) (canonical []byte, err error) {
+	args []string) (s *spec.Spec, err error) {
 	if file == "" {
 		if len(args) == 0 || !f.HasImage() {
-			return nil, app.Usagef("give CLUSTER and --image, or --file")
+			return nil, app.Usagef("give CLUSTER and --image or --container, or --file")
 		}
 		return f.Spec(args[0])
 	}
@@ -123,16 +133,13 @@ func (o *operator) specToUp(ctx context.Context, f *upspec.Flags, described *pfl
 	if err != nil {
 		return nil, err
 	}
-	if _, canonical, err = LoadSpec(o.Env, file); err != nil {
+	if s, err = ReadSpec(o.Env, file, nil); err != nil {
 		return nil, err
 	}
-	warnOfFiles(ctx, o.Env, canonical)
-	s, canonical, err := spec.Sent(canonical)
-	if err != nil || len(args) == 0 {
-		return canonical, err
+	if warnOfFiles(ctx, o.Env, s); len(args) > 0 {
+		s.Rename(args[0])
 	}
-	s.Rename(args[0])
-	return s.Encode()
+	return s, nil
 }
 
 // createAndStart leaves no cluster behind if the start fails, so that the operator can repeat the command.

@@ -1,5 +1,13 @@
-// Package container has the command "container". Its packages turn the image of a container into a disk for guests:
-// source reads images, rootfs flattens their layers, and cache keeps the results.
+// Package container turns containers into ordinary guests, and has the command "container". Its packages are:
+//
+//	source      reads images
+//	rootfs      flattens their layers
+//	cache       keeps the results, and boot files
+//	site        the settings, and the programs of this machine
+//	kernel      a kernel and its modules
+//	initramfs   the RAM disk of a guest
+//	plan        what that tells the init
+//	pid1        the init, which runs in the guest
 package container
 
 import (
@@ -13,20 +21,21 @@ import (
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/container/cache"
+	"fermata/cmd/internal/container/site"
 	"fermata/cmd/internal/container/source"
 	"fermata/cmd/internal/progress"
+	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/render"
+	"fermata/cmd/internal/setting"
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/api"
 	"fermata/protocol/text"
-	"fermata/protocol/typed"
 )
 
-const cacheVariable = "FERMATA_CONTAINER_CACHE"
-
-const pullHelp = `Convert the image of a container into one file system, which a guest can have as
-a read-only disk of the format raw. This needs no root, no container engine and
-no coordinator. SOURCE is one of these:
+const pullHelp = `Convert the image of a container into the file system from which its guests run.
+Commands that start containers do that by themselves, but a compute node may not
+reach a registry. It needs no root, container engine or coordinator. SOURCE is
+one of these:
 
   PATH                       a SIF, an OCI layout or archive, or "docker save"
   oci:PATH:TAG               one of several images in a layout or archive
@@ -37,16 +46,16 @@ A registry gets the credentials that Apptainer, Docker or Podman would use.
 
 The result goes to a cache: a directory of yours, or root's with the mode 1777.
 Each user has a private one in it. An image is converted only once, even if many
-commands ask for it at the same time; meanwhile, it takes twice its size. The
-command removes no image, because checkpoints may depend on it.
+commands ask for it at the same time. No command removes an image, because
+checkpoints may depend on it.
 
 The image must be for linux/amd64, and not encrypted. All its layers together
-may have 256 GiB and 2,000,000 files. Each file takes up to 5 KiB of memory.`
+may have 256 GiB and 2,000,000 files. Each file takes about 1 KiB of memory.`
 
 // Command returns the command "container" with its subcommands.
 func Command(op *verb.Operator) *cobra.Command {
 	var shared string
-	pull := &cobra.Command{
+	c := &cobra.Command{
 		Use:   "pull SOURCE",
 		Short: "Convert a container image into a disk, and keep it in a cache",
 		Long:  pullHelp,
@@ -54,35 +63,56 @@ func Command(op *verb.Operator) *cobra.Command {
   fermata container pull docker://debian:12 -o json`,
 		Args: verb.Names("SOURCE"),
 		RunE: func(c *cobra.Command, args []string) error {
-			shared := cmp.Or(shared, op.Env.Getenv(cacheVariable))
-			if shared == "" {
-				return app.Usagef("name the cache with --cache or $%s", cacheVariable)
+			op.Env.OnInterrupt("the cache stays as it was")
+			var e cache.Entry
+			own, err := cacheFor(op, shared)
+			if err == nil {
+				e, err = pull(c.Context(), op, own, args[0])
 			}
-			e, err := pullImage(c.Context(), op, shared, args[0])
 			if err != nil {
 				return verb.Attempt("pull "+text.Shown(args[0]), app.Cause(c.Context(), err))
 			}
 			return op.Print(pulled{e, e.Path})
 		},
 	}
-	pull.Flags().StringVar(&shared, "cache", "", "`DIR` (env "+cacheVariable+")")
-	return verb.Group("container", "Turn container images into disks", op.Follows(pull))
+	c.Flags().StringVar(&shared, "cache", "", "`DIR` (default: the site's)")
+	return verb.Group("container", "Turn container images into disks", op.Follows(c))
 }
 
-func pullImage(ctx context.Context, op *verb.Operator, shared, name string) (e cache.Entry, err error) {
-	if shared, err = typed.Abs(shared); err != nil {
-		return e, err
+func siteOf(op *verb.Operator) (site.Site, error) {
+	lab := op.Remote.Lab
+	if len(op.Remote.Coordinator) > 0 { // which wins, as in remote.Options.Resolve
+		lab = ""
+	} else if lab == "" && op.Env.Getenv(remote.EnvCoordinator) == "" {
+		lab = op.Env.Getenv(remote.EnvLab)
 	}
-	own, err := cache.Open(shared)
+	return site.Read(cmp.Or(op.Remote.ConfigDir, remote.ConfigDir), lab, op.Env.Getenv)
+}
+
+// cacheFor opens the user's directory in shared or, if that is empty, in the site's cache.
+func cacheFor(op *verb.Operator, shared string) (cache.Cache, error) {
+	s, err := siteOf(op)
 	if err != nil {
-		return e, err
+		return "", err
 	}
+	s.Cache = cmp.Or(setting.Path(shared), s.Cache)
+	return openCache(s)
+}
+
+func openCache(s site.Site) (cache.Cache, error) {
+	shared, err := s.CacheDir()
+	if err != nil {
+		return "", err
+	}
+	return cache.Open(shared)
+}
+
+func pull(ctx context.Context, op *verb.Operator, own cache.Cache, name string) (e cache.Entry, err error) {
 	image, err := source.Open(ctx, name, op.Env.Getenv)
 	if err != nil {
 		return e, err
 	}
 	defer func() { err = errors.Join(err, image.Close()) }()
-	op.Env.OnInterrupt("the cache stays as it was")
 	display, err := progress.New(ctx, op.Progress, op.Env.Stderr, op.Env.Terminal)
 	if err != nil {
 		return e, err

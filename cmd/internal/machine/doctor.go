@@ -41,7 +41,8 @@ everything afterwards. This takes a few seconds; --no-guest leaves it out.
 
 For agent.yaml and coordinator.yaml, it makes the checks of "fermata agent
 --check" and "fermata coordinator --check". It also checks when certificates
-expire: those in the directory --certs and those that the daemons use.`,
+expire: those in the directory --certs and those that the daemons use. For
+containers, it checks the kernel, the cache and the programs that they need.`,
 		Example: `  fermata doctor
   fermata doctor --boot-kernel /boot/vmlinuz-$(uname -r)
   fermata doctor -o json | jq '.checks[] | select(.status != "ok")'`,
@@ -77,7 +78,8 @@ expire: those in the directory --certs and those that the daemons use.`,
 			if err != nil {
 				return app.Cause(c.Context(), fmt.Errorf("check this machine: %w", err))
 			}
-			report = doctor.NewReport(append(report.Checks, daemonChecks(c.Context(), dir)...))
+			report = doctor.NewReport(slices.Concat(report.Checks,
+				[]doctor.Check{containerCheck(c.Context(), dir, cfg.Agent, env.Getenv)}, daemonChecks(c.Context(), dir)))
 			if err := c.Context().Err(); err != nil {
 				return app.Cause(c.Context(), err)
 			}

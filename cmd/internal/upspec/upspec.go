@@ -1,4 +1,4 @@
-// Package upspec turns the flags of "fermata up" into the specification of a cluster.
+// Package upspec turns the flags of "fermata up", and those of a job with a container, into a specification.
 package upspec
 
 import (
@@ -27,17 +27,23 @@ type Flags struct {
 	user, userData                                string
 	sshKeys                                       []string
 	nat                                           bool
+
+	flags     *pflag.FlagSet
+	container string
+	command   []string // for the container; nil: none
 }
 
 // Define returns the flags whose values f receives.
 func (f *Flags) Define() *pflag.FlagSet {
 	set := pflag.NewFlagSet("", pflag.ContinueOnError)
+	f.flags = set
 	set.StringVar(&f.image, "image", "", "`name` of the base image")
+	set.StringVar(&f.container, "container", "", "`source` of a container's image")
 	set.IntVar(&f.count, "count", 1, "number of guests")
 	set.StringVar(&f.memory, "memory", "1GiB", "`size` of each guest's memory")
 	set.IntVar(&f.vcpus, "vcpus", 1, "processors of each guest")
 	set.StringVar(&f.cpu, "cpu", "", "CPU `model` of QEMU, or host")
-	set.StringVar(&f.diskSize, "disk-size", "", "`size` of each disk (default: the image's)")
+	set.StringVar(&f.diskSize, "disk-size", "", "`size` of each disk (default: its image's)")
 	set.StringVar(&f.firmware, "firmware", "auto", "auto, bios or uefi")
 	set.StringVar(&f.accel, "accel", "auto", "auto, kvm or tcg")
 	set.StringVar(&f.user, "user", "root", "`name` of the user who logs in")
@@ -67,7 +73,8 @@ type (
 		CPU       string              `yaml:"cpu,omitempty"`
 		Accel     string              `yaml:"accel"`
 		Firmware  string              `yaml:"firmware"`
-		Disks     []upDisk            `yaml:"disks"`
+		Container *upContainer        `yaml:"container,omitempty"`
+		Disks     []upDisk            `yaml:"disks,omitempty"`
 		NICs      []map[string]string `yaml:"nics"`
 		CloudInit spec.CloudInit      `yaml:"cloud_init"`
 	}
@@ -78,11 +85,23 @@ type (
 	}
 )
 
-// HasImage reports whether --image was given, without which the flags describe nothing.
-func (f *Flags) HasImage() bool { return f.image != "" }
+// HasImage reports whether --image or --container was given, without which the flags describe nothing.
+func (f *Flags) HasImage() bool { return f.image != "" || f.container != "" }
 
-// Spec returns the canonical specification of the cluster.
-func (f *Flags) Spec(cluster string) ([]byte, error) {
+// TakeCommand keeps the arguments from dash on as the command of a container, and returns the others.
+func (f *Flags) TakeCommand(args []string, dash int) []string {
+	if dash < 0 || f.container == "" {
+		return args
+	}
+	f.command = args[dash:]
+	return args[:dash]
+}
+
+// Spec returns the specification of the cluster.
+func (f *Flags) Spec(cluster string) (*spec.Spec, error) {
+	if f.image != "" && f.container != "" {
+		return nil, app.Usagef("--image cannot be combined with --container")
+	}
 	if level := strings.ReplaceAll(strings.ToLower(f.cpu), "_", "-"); strings.HasPrefix(level, "x86-64") {
 		return nil, app.Usagef("--cpu: %q is a level, not a model; --cpu host gives the highest that the nodes have", f.cpu)
 	}
@@ -94,25 +113,49 @@ func (f *Flags) Spec(cluster string) ([]byte, error) {
 	if f.nat {
 		lan.Outside = "allow"
 	}
-	text, err := yaml.Marshal(upSpec{Name: cluster, Networks: []upNetwork{lan}, Guests: []upGuests{{
-		Prefix: "g", Count: f.count, Memory: f.memory, VCPUs: f.vcpus, CPU: f.cpu, Accel: f.accel,
-		Firmware: f.firmware,
-		Disks:    []upDisk{{Name: "root", Image: f.image, Size: f.diskSize}},
-		NICs:     []map[string]string{{"network": lan.Name}}, CloudInit: seed,
-	}}})
+	guests := upGuests{
+		Prefix: "g", Count: f.count, Memory: f.memory, VCPUs: f.vcpus, CPU: f.cpu, Accel: f.accel, Firmware: f.firmware,
+		NICs: []map[string]string{{"network": lan.Name}}, CloudInit: seed,
+	}
+	if f.container == "" {
+		guests.Disks = []upDisk{{Name: "root", Image: f.image, Size: f.diskSize}}
+	} else {
+		guests.Container = &upContainer{Image: anyImage, Disk: f.diskSize}
+		guests.CloudInit.User = "root"
+	}
+	text, err := yaml.Marshal(upSpec{Name: cluster, Networks: []upNetwork{lan}, Guests: []upGuests{guests}})
 	if err != nil {
 		return nil, err
 	}
-	_, canonical, err := spec.Sent(text)
+	if f.container == "" {
+		s, _, err := spec.Sent(text)
+		return s, inFlags(err)
+	}
+	s, err := withContainer(text, f.container, nil)
+	if err != nil {
+		return nil, err
+	}
+	c := s.Guests[0].Container // which all guests share
+	if f.flags.Changed("user") {
+		c.User = f.user
+	}
+	if c.Command = f.command; f.command != nil && (len(f.command) == 0 || f.command[0] == "") {
+		return nil, app.Usagef("COMMAND is missing after --")
+	}
+	return s, nil
+}
+
+// inFlags names the flags that have caused the problems of a specification.
+func inFlags(err error) error {
 	var problems *spec.Problems
 	if !errors.As(err, &problems) {
-		return canonical, err
+		return err
 	}
 	var lines []string
 	for _, p := range problems.List {
 		lines = append(lines, flagOf(p.Path)+": "+p.Text)
 	}
-	return nil, app.Usagef("%s", strings.Join(lines, "; "))
+	return app.Usagef("%s", strings.Join(lines, "; "))
 }
 
 // flagOf returns the flag or argument that has set the value at a path of upSpec.
@@ -121,8 +164,10 @@ func flagOf(path string) string {
 	switch key {
 	case "", "name", "guests":
 		return "CLUSTER"
-	case "size":
+	case "size", "disk":
 		return "--disk-size"
+	case "cloud_init":
+		return "--user-data"
 	case "ssh_keys":
 		return "--ssh-key"
 	}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -37,6 +38,8 @@ type Config struct {
 	File     *scenario.File
 	Env      []string // for commands on the host, as NAME=VALUE
 	Observer Observer
+	// Resolve turns the containers of a specification into guests, and returns the paths of their kernels.
+	Resolve func(context.Context, *spec.Spec) (kernels []string, _ error)
 }
 
 func (c Config) stage(cluster string, guests, networks []string) trial.Stage {
@@ -114,6 +117,14 @@ func (e *Engine) boot(ctx context.Context) error {
 	}
 	e.Observer.Doing("reading the guests' files")
 	marks := origin.OfGuests(ctx, e.Operator, s)
+	if s.HasContainers() {
+		e.Observer.Doing("converting the images of the containers")
+		kernels, err := e.Resolve(ctx, s)
+		if err != nil {
+			return err
+		}
+		maps.Copy(marks, origin.OfFiles(ctx, kernels))
+	}
 	s.Rename(state.Cluster)
 	s.Policies.Inherit(spec.Policies{}) // a recovery would undo faults, and a retention would delete the checkpoint
 	canonical, err := s.Encode()

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"fermata/cmd/internal/campaign/scenario"
+	"fermata/cmd/internal/container/source"
 	"fermata/coordinator/spec"
 	"fermata/protocol/api"
 )
@@ -26,7 +27,7 @@ import (
 // the absolute path of a file, or begins with one of the words below.
 type Marks map[string]string
 
-const image, checkpoint = "image ", "checkpoint "
+const image, container, checkpoint = "image ", "container ", "checkpoint "
 
 // mostHashed is the size up to which a file is known by its content, and not by its size and time.
 const mostHashed = 1 << 30
@@ -35,7 +36,9 @@ const mostHashed = 1 << 30
 func OfGuests(ctx context.Context, op api.OperatorClient, s *spec.Spec) Marks {
 	var things []string
 	for _, g := range s.Guests {
-		things = append(things, g.Kernel, g.Initrd)
+		if things = append(things, g.Kernel, g.Initrd); g.Container != nil {
+			things = append(things, container+g.Container.Image)
+		}
 		for _, d := range g.Disks {
 			if things = append(things, d.Path); d.Image != "" {
 				things = append(things, image+d.Image)
@@ -44,6 +47,9 @@ func OfGuests(ctx context.Context, op api.OperatorClient, s *spec.Spec) Marks {
 	}
 	return mark(ctx, op, things)
 }
+
+// OfFiles marks files by their absolute paths.
+func OfFiles(ctx context.Context, paths []string) Marks { return mark(ctx, nil, paths) }
 
 // OfCheckpoint marks a checkpoint. A cluster that is made again may give another one the same ID.
 func OfCheckpoint(c *api.Checkpoint) Marks {
@@ -151,6 +157,14 @@ func read(ctx context.Context, op api.OperatorClient, thing string) string {
 	if name, is := strings.CutPrefix(thing, image); is {
 		reply, _ := op.GetImage(ctx, &api.GetImageRequest{Name: name})
 		return reply.GetContent()
+	}
+	if name, is := strings.CutPrefix(thing, container); is {
+		opened, err := source.Open(ctx, name, os.Getenv)
+		if err != nil {
+			return ""
+		}
+		defer func() { _ = opened.Close() }() // only read
+		return opened.Identity()
 	}
 	if id, is := strings.CutPrefix(thing, checkpoint); is {
 		c, err := op.GetCheckpoint(ctx, &api.GetCheckpointRequest{Id: id})

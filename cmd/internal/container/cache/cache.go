@@ -6,6 +6,7 @@
 //	NAME/root           the file system
 //	NAME/image.json     its description, whose SHA-256 is NAME; so a path never gets other bytes
 //	source-IDENTITY     a symbolic link to NAME
+//	KIND-SHA256         a kernel or a RAM disk
 //	.lock-IDENTITY      lets one process convert, while the others wait
 //	.new-IDENTITY-…     becomes NAME by a rename
 //
@@ -58,28 +59,40 @@ type Cache string
 
 // Open returns the directory of this process's user in a shared one, and creates it if need be.
 func Open(shared string) (Cache, error) {
+	if err := CheckShared(shared); err != nil {
+		return "", err
+	}
 	dir := filepath.Join(shared, strconv.Itoa(os.Geteuid()))
 	switch err := os.Mkdir(dir, 0o700); {
-	case errors.Is(err, fs.ErrNotExist):
-		return "", fault.Wrap(fault.NotFound, err, "the cache is missing")
 	case errors.Is(err, fs.ErrPermission):
 		return "", fault.WithHint(fault.Wrap(fault.Denied, err, ""), "give the cache the mode 1777, or make that directory")
 	case err != nil && !errors.Is(err, fs.ErrExist):
 		return "", err
 	}
-	var above, st unix.Stat_t
-	if err := errors.Join(unix.Stat(shared, &above), unix.Lstat(dir, &st)); err != nil {
+	var st unix.Stat_t
+	if err := unix.Lstat(dir, &st); err != nil {
 		return "", fmt.Errorf("look at %s: %w", dir, err)
 	}
-	switch {
-	case above.Uid != 0 && int(above.Uid) != os.Geteuid():
-		return "", fault.New(fault.Denied, "the owner of %s could replace what is in it; it must be root's or yours", shared)
-	case above.Mode&0o022 != 0 && above.Mode&unix.S_ISVTX == 0:
-		return "", fault.New(fault.Denied, "other users could replace what is in %s; give it the mode 1777", shared)
-	case st.Mode&unix.S_IFMT != unix.S_IFDIR || int(st.Uid) != os.Geteuid() || st.Mode&0o077 != 0:
+	if st.Mode&unix.S_IFMT != unix.S_IFDIR || int(st.Uid) != os.Geteuid() || st.Mode&0o077 != 0 {
 		return "", fault.New(fault.Denied, "%s must be a directory of yours with the mode 700", dir)
 	}
 	return Cache(dir), nil
+}
+
+// CheckShared refuses a shared directory that is missing, or in which others could replace this user's.
+func CheckShared(shared string) error {
+	var st unix.Stat_t
+	switch err := unix.Stat(shared, &st); {
+	case errors.Is(err, fs.ErrNotExist):
+		return fault.WithHint(fault.New(fault.NotFound, "the cache %s is missing", shared), "make it with the mode 1777")
+	case err != nil:
+		return fmt.Errorf("look at %s: %w", shared, err)
+	case st.Uid != 0 && int(st.Uid) != os.Geteuid():
+		return fault.New(fault.Denied, "the owner of %s could replace what is in it; it must be root's or yours", shared)
+	case st.Mode&0o022 != 0 && st.Mode&unix.S_ISVTX == 0:
+		return fault.New(fault.Denied, "other users could replace what is in %s; give it the mode 1777", shared)
+	}
+	return nil
 }
 
 func (c Cache) path(names ...string) string {

@@ -1,0 +1,60 @@
+package container
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"fermata/cmd/internal/container/cache"
+	"fermata/cmd/internal/container/site"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+)
+
+// Check says with which kernel and cache this machine starts containers, or why it cannot. It changes nothing.
+// allowed has the allowed_paths of this machine's agent, and is empty if there is none.
+func Check(ctx context.Context, configDir string, allowed []string, getenv func(string) string) (string, error) {
+	s, err := site.Read(configDir, "", getenv)
+	if err != nil {
+		return "", err
+	}
+	k, err := s.OpenKernel()
+	if err != nil {
+		return "", err
+	}
+	for _, fileSystem := range []string{"erofs", "squashfs"} {
+		if _, _, err := k.Modules(fileSystem); err != nil {
+			return "", s.OtherKernel(err)
+		}
+	}
+	if info, err := os.Stat(k.Path); err == nil && info.Mode()&0o004 == 0 {
+		return "", s.OtherKernel(fmt.Errorf("the users of jobs cannot read %s", text.Shown(k.Path)))
+	}
+	if _, err := s.Programs(ctx); err != nil {
+		return "", err
+	}
+	shared, err := s.CacheDir()
+	if err == nil {
+		err = errors.Join(cache.CheckShared(shared), checkAllowed(shared, allowed))
+	}
+	return text.Shown(fmt.Sprintf("kernel %s, cache %s", k.Release, shared)), err
+}
+
+func checkAllowed(shared string, allowed []string) error {
+	settled := func(path string) string {
+		if to, err := filepath.EvalSymlinks(path); err == nil {
+			return to
+		}
+		return path
+	}
+	if len(allowed) == 0 || slices.ContainsFunc(allowed, func(dir string) bool {
+		below, err := filepath.Rel(settled(dir), settled(shared))
+		return err == nil && filepath.IsLocal(below)
+	}) {
+		return nil
+	}
+	return fault.WithHint(fmt.Errorf("the agent may not read the cache %s", text.Shown(shared)), "add it to allowed_paths")
+}

@@ -1,0 +1,153 @@
+// Package site finds what a site provides for containers: the cache, a kernel, BusyBox, mke2fs and our init.
+package site
+
+import (
+	"cmp"
+	"context"
+	"debug/elf"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fermata/cmd/internal/container/initramfs"
+	"fermata/cmd/internal/container/kernel"
+	"fermata/cmd/internal/setting"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+	"fermata/protocol/typed"
+)
+
+// File is the name of the settings in the directory of Fermata's configuration. The variables win over it.
+const File, EnvCache, EnvKernel = "containers.yaml", "FERMATA_CONTAINER_CACHE", "FERMATA_CONTAINER_KERNEL"
+
+// Settings is the content of File.
+type Settings struct {
+	Cache   setting.Path `yaml:"cache"`
+	Kernel  setting.Path `yaml:"kernel"`
+	BusyBox setting.Path `yaml:"busybox"`
+}
+
+// Site is the settings, and where they are from.
+type Site struct {
+	Settings
+	file string
+	lab  string // has the cache unless the user names one; empty: there is no lab
+}
+
+// Read combines the file in a directory, which may be missing, with the environment. lab may be empty.
+func Read(configDir, lab string, getenv func(string) string) (Site, error) {
+	s := Site{file: filepath.Join(configDir, File)}
+	if err := (setting.Reader{Getenv: getenv}).Read(s.file, &s.Settings); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return s, fmt.Errorf("read configuration: %w", err)
+	}
+	if lab != "" {
+		s.lab, s.Cache = lab, ""
+	}
+	s.Cache, s.Kernel = cmp.Or(setting.Path(getenv(EnvCache)), s.Cache), cmp.Or(setting.Path(getenv(EnvKernel)), s.Kernel)
+	return s, nil
+}
+
+// CacheDir returns the absolute path of the directory that all users share.
+func (s Site) CacheDir() (string, error) {
+	switch {
+	case s.Cache != "":
+		return typed.Abs(string(s.Cache))
+	case s.lab == "":
+		return "", fault.WithHint(fault.New(fault.Invalid, "no cache for containers is named"),
+			fmt.Sprintf("set cache in %s, or %s", s.file, EnvCache))
+	}
+	dir := filepath.Join(s.lab, "containers")
+	if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
+		return "", fault.Wrap(fault.Invalid, err, "make the lab's cache")
+	}
+	return typed.Abs(dir)
+}
+
+// OpenKernel reads the site's kernel, or else this machine's own.
+func (s Site) OpenKernel() (*kernel.Kernel, error) {
+	path, err := typed.Abs(cmp.Or(string(s.Kernel), kernel.Own()))
+	if err != nil {
+		return nil, err
+	}
+	k, err := kernel.Open(path)
+	return k, s.OtherKernel(fault.Wrap(fault.ClassOf(err), err, "read the kernel for containers"))
+}
+
+// OtherKernel adds the remedy to an error of the site's kernel.
+func (s Site) OtherKernel(err error) error {
+	return fault.WithHint(err, fmt.Sprintf("name one such as Debian's with kernel in %s, or with %s", s.file, EnvKernel))
+}
+
+// Programs finds the programs that go into an initramfs or make it.
+func (s Site) Programs(ctx context.Context) (p initramfs.Programs, err error) {
+	self, err := os.Executable()
+	if err != nil {
+		return p, err
+	}
+	dir := filepath.Dir(self)
+	ours := firstProgram(filepath.Join(dir, "fermata-init"), filepath.Join(dir, "../lib/fermata/fermata-init"))
+	if ours == "" {
+		return p, fault.New(fault.NotFound, "fermata-init is neither in %s nor in ../lib/fermata", text.Shown(dir))
+	}
+	if p.Init, err = os.ReadFile(ours); err != nil {
+		return p, err
+	}
+	if p.MakeFS = installed("mke2fs"); p.MakeFS == "" {
+		return p, fault.WithHint(fault.New(fault.NotFound, "containers need mke2fs"), "install e2fsprogs")
+	}
+	path := cmp.Or(string(s.BusyBox), installed("busybox"))
+	if p.BusyBox, p.Applets, err = readBusyBox(ctx, path); err != nil {
+		return p, fault.WithHint(fault.Wrap(fault.NotFound, err, "containers need a static BusyBox"),
+			"install busybox-static, or set busybox in "+s.file)
+	}
+	return p, nil
+}
+
+// installed ignores PATH, in which users lack sbin, and jobs may have anything.
+func installed(name string) string {
+	return firstProgram("/usr/sbin/"+name, "/sbin/"+name, "/usr/bin/"+name, "/bin/"+name)
+}
+
+func firstProgram(paths ...string) string {
+	for _, path := range paths {
+		if _, err := exec.LookPath(path); err == nil {
+			return path
+		}
+	}
+	return ""
+}
+
+// applets are those that our scripts use in guests.
+const applets = `sh cat chmod date dd df env find grep head id ln mkdir mkfifo mktemp mv poweroff readlink reboot rm setsid
+	sha256sum sleep stat sync tail xargs`
+
+func readBusyBox(ctx context.Context, path string) (content []byte, has []string, _ error) {
+	if path == "" {
+		return nil, nil, errors.New("none is installed")
+	}
+	f, err := elf.Open(path)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer func() { _ = f.Close() }() // only read
+	if slices.ContainsFunc(f.Progs, func(p *elf.Prog) bool { return p.Type == elf.PT_INTERP }) {
+		return nil, nil, fmt.Errorf("%s is linked dynamically", text.Shown(path))
+	}
+	cmd := exec.CommandContext(ctx, path, "--list")
+	cmd.Args[0] = "busybox" // it goes by its name
+	list, err := cmd.Output()
+	if err != nil {
+		return nil, nil, fmt.Errorf("%s --list: %w", text.Shown(path), err)
+	}
+	has = strings.Fields(string(list))
+	if lacks := slices.DeleteFunc(strings.Fields(applets), func(a string) bool { return slices.Contains(has, a) }); len(lacks) > 0 {
+		return nil, nil, fmt.Errorf("%s lacks %s", text.Shown(path), strings.Join(lacks, ", "))
+	}
+	content, err = os.ReadFile(path)
+	return content, has, err
+}
