@@ -28,6 +28,11 @@ func TestScript_Arguments(t *testing.T) {
 		{"c.yaml -- ./absent.sh", two, "no such file"},
 		{"c.yaml --skip-guest b -- true", two, "no such guest"},
 		{"c.yaml --link-limit much -- true", two, "--link-limit"},
+		{"--container i -- true", two, "[true] [] [{a 2}] <nil>"},
+		{"--container i c.yaml", two, "has the key container"},
+		{"--container i ./solve.sh -h", two, "put -- before a command"},
+		{"c.yaml --memory 1GiB", two, "--memory needs --container"},
+		{"--in data -- mpirun ./solve", two, "SPECIFICATION is missing"},
 		{"c.yaml -- true", "[{name: a}]", "cannot log in to guest a"},
 	} {
 		r := runner{env: &app.Env{Getenv: strings.ToLower}}

@@ -3,20 +3,15 @@ package container_test
 import (
 	"archive/tar"
 	"bytes"
-	"crypto/sha256"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -98,54 +93,6 @@ func layers() [][]imagetest.Entry {
 	return [][]imagetest.Entry{base, second, imagetest.Layer("usr/third=3 swap/ swap/b=3 etc/b->c")}
 }
 
-// describe returns all that a program can see of each file below a directory.
-func describe(t *testing.T, top string) map[string]string {
-	all, names := map[string]string{}, map[uint64]string{}
-	must(t, filepath.Walk(top, func(path string, info fs.FileInfo, err error) error {
-		must(t, err)
-		name, st := strings.TrimPrefix(path, top), info.Sys().(*syscall.Stat_t)
-		if _, again := names[st.Ino]; !again {
-			names[st.Ino] = name
-		}
-		var content []byte
-		if info.Mode().IsRegular() {
-			content, err = os.ReadFile(path)
-		}
-		if info.IsDir() && path != top {
-			content = dots(t, path)
-		}
-		target, _ := os.Readlink(path)
-		all[name] = fmt.Sprintf("%s %d:%d device %x, %d names with %q, %d, %.6x %q", info.Mode(), st.Uid, st.Gid, st.Rdev,
-			st.Nlink, names[st.Ino], info.ModTime().UnixNano(), sha256.Sum256(content), target)
-		buffer := make([]byte, 4096)
-		n, listErr := unix.Llistxattr(path, buffer)
-		for _, attribute := range slices.Sorted(strings.SplitSeq(string(buffer[:max(n, 0)]), "\x00")) {
-			if n, err := unix.Lgetxattr(path, attribute, buffer); err == nil && attribute != "security.selinux" {
-				all[name] += fmt.Sprintf(" %s=%q", attribute, buffer[:n])
-			}
-		}
-		return errors.Join(err, listErr)
-	}))
-	return all
-}
-
-// dots says whether a directory lists the right inodes for itself and its parent. Lookups do not use these entries.
-func dots(t *testing.T, dir string) (right []byte) {
-	f, err := os.Open(dir)
-	must(t, err)
-	buffer := make([]byte, 1<<20)
-	n, err := unix.Getdents(int(f.Fd()), buffer)
-	must(t, errors.Join(err, f.Close()))
-	for rest := buffer[:n]; len(rest) > 0; rest = rest[binary.NativeEndian.Uint16(rest[16:]):] { // getdents(2)
-		if name := unix.ByteSliceToString(rest[19:]); name == "." || name == ".." {
-			var st unix.Stat_t
-			must(t, unix.Stat(dir+"/"+name, &st))
-			right = fmt.Append(right, st.Ino == binary.NativeEndian.Uint64(rest))
-		}
-	}
-	return right
-}
-
 // serveRegistry starts Debian's registry for the user alice with the password secret, and returns its address.
 func serveRegistry(t *testing.T) string {
 	dir := t.TempDir()
@@ -166,7 +113,7 @@ func serveRegistry(t *testing.T) string {
 	return free.Addr().String()
 }
 
-// Linux mounts what was pulled from a real registry, and finds there what umoci unpacks.
+// Linux mounts what was pulled from a real registry, and finds there what umoci unpacks. So does a guest.
 func TestPull_AgreesWithUmoci(t *testing.T) {
 	mustrun.Need(t, mustrun.Containers, mustrun.Loop)
 	l, dir, registry := imagetest.NewLayout(t), t.TempDir(), serveRegistry(t)
@@ -210,8 +157,13 @@ func TestPull_AgreesWithUmoci(t *testing.T) {
 	run(t, "mount", "-t", "erofs", "-o", "loop,ro", path, mounted)
 	t.Cleanup(func() { must(t, unix.Unmount(mounted, 0)) })
 	run(t, "umoci", "unpack", "--image", l.Dir+":v1", dir+"/bundle")
-	unpacked := describe(t, dir+"/bundle/rootfs")
-	if differences := cmp.Diff(unpacked, describe(t, mounted)); differences != "" || len(unpacked) < 600 {
+	program := build(t, "fermata/cmd/internal/container/imagetest/describe", dir)
+	unpacked := describe(t, program, dir+"/bundle/rootfs")
+	if differences := cmp.Diff(unpacked, describe(t, program, mounted)); differences != "" || len(unpacked) < 600 {
 		t.Errorf("-umoci +Fermata, of %d files:\n%s", len(unpacked), differences)
 	}
+	t.Run("in a guest", func(t *testing.T) {
+		skopeo("login", "--tls-verify=false", "--authfile", dir+"/config.json", "-u", "alice", "-p", "secret", registry)
+		compareWithGuest(t, remote, program, unpacked)
+	})
 }

@@ -1,0 +1,73 @@
+package container_test
+
+import (
+	"encoding/json"
+	"errors"
+	"maps"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"fermata/cmd/internal/container/site"
+	"fermata/experiments/labrun"
+	"fermata/protocol/mustrun"
+)
+
+// ownEnvironment is that of go, before a test moves its home.
+var ownEnvironment = os.Environ()
+
+// build writes a static program to a directory, and returns its path.
+func build(t *testing.T, program, dir string) string {
+	to := filepath.Join(dir, path.Base(program))
+	cmd := exec.CommandContext(t.Context(), "go", "run", "-trimpath", "-ldflags=-s -w", "-exec", "cp", program, to)
+	cmd.Env = append(ownEnvironment[:len(ownEnvironment):len(ownEnvironment)], "CGO_ENABLED=0")
+	if said, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("build %s: %v\n%s", program, err, said)
+	}
+	return to
+}
+
+func describe(t *testing.T, program, top string) (all map[string]string) {
+	out, err := exec.CommandContext(t.Context(), program, top).Output()
+	must(t, errors.Join(err, json.Unmarshal(out, &all)))
+	return all
+}
+
+// compareWithGuest boots an image, and wants the files that describe has found in another tree.
+func compareWithGuest(t *testing.T, image, program string, want map[string]string) {
+	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.Tools)
+	dir := t.TempDir()
+	build(t, "fermata/cmd/fermata-init", dir)
+	lab, err := labrun.NewScratchOf(t.Context(), "", "tree", 1, func(l *labrun.Lab) {
+		l.Fermata = build(t, "fermata/cmd/fermata", dir)
+		l.Env = []string{site.EnvKernel + "=" + filepath.Join(mustrun.GuestDir(t), "vmlinuz")}
+	})
+	must(t, err)
+	t.Cleanup(func() { must(t, lab.End()) })
+	var got map[string]string
+	must(t, lab.Command(t.Context(), t.Output(), nil, "up", "tree", "--container", image, "--memory", "256MiB",
+		"--accel", "tcg", "--user", "0", "--", "sleep", "1d"))
+	must(t, lab.Command(t.Context(), t.Output(), nil, "cp", program, "tree:/dev/shm/"))
+	must(t, lab.Command(t.Context(), t.Output(), &got, "exec", "tree/g1", "--",
+		"/dev/shm/describe", "/", "/dev", "/proc", "/sys", "/.fermata"))
+
+	want = maps.Clone(want)
+	// These are the home, the working directory, and the names.
+	for _, added := range []string{"/root", "/w", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf"} {
+		want[strconv.Quote(added)] = got[strconv.Quote(added)]
+	}
+	// The directories that have got these keep only their modes and owners.
+	for _, changed := range []string{`"/"`, `"/etc"`} {
+		rest := regexp.MustCompile(` device .*`)
+		want[changed], got[changed] = rest.ReplaceAllString(want[changed], ""), rest.ReplaceAllString(got[changed], "")
+	}
+	if differences := cmp.Diff(want, got); differences != "" {
+		t.Errorf("-umoci +guest, of %d files:\n%s", len(want), differences)
+	}
+}

@@ -1,0 +1,96 @@
+package kernel_test
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/zstd"
+	"github.com/ulikunitz/xz"
+
+	"fermata/cmd/internal/container/kernel"
+	"fermata/protocol/mustrun"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func modulesOf(path string) ([]kernel.Module, error) {
+	k, err := kernel.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	first, then, err := k.Modules("erofs")
+	return slices.Concat(first, then), err
+}
+
+// TestModules_OfAnUnpackedPackage copies Debian's kernel, with its modules compressed as other distributions do.
+func TestModules_OfAnUnpackedPackage(t *testing.T) {
+	mustrun.Need(t, mustrun.GuestImage)
+	k, err := kernel.Open(filepath.Join(mustrun.GuestDir(t), "vmlinuz"))
+	must(t, err)
+	want, err := modulesOf(k.Path)
+	must(t, err)
+	at := func(name string) int {
+		return slices.IndexFunc(want, func(m kernel.Module) bool { return m.Name == name })
+	}
+	if at("virtio_ring") < 0 || at("virtio_ring") > at("virtio_pci") || at("ext4") >= 0 {
+		t.Errorf("virtio_ring is module %d, virtio_pci %d, and ext4, which is built in, %d",
+			at("virtio_ring"), at("virtio_pci"), at("ext4"))
+	}
+
+	root := t.TempDir()
+	path, dir := root+"/boot/vmlinuz", root+"/usr/lib/modules/"+k.Release
+	builtIn, err := os.ReadFile(filepath.Join(mustrun.GuestDir(t), "modules", k.Release, "modules.builtin"))
+	must(t, errors.Join(err, os.Mkdir(root+"/boot", 0o700), os.MkdirAll(dir, 0o700), os.WriteFile(path, k.Image, 0o600)))
+	order, files := "", map[string]string{}
+	for i, m := range want {
+		var packed bytes.Buffer
+		var w io.WriteCloser
+		suffix := []string{".xz", ".zst", ".gz"}[i%3]
+		switch suffix {
+		case ".xz":
+			w, err = xz.NewWriter(&packed)
+		case ".zst":
+			w, err = zstd.NewWriter(&packed)
+		default:
+			w = gzip.NewWriter(&packed)
+		}
+		must(t, err)
+		_, err = w.Write(m.Content)
+		file := strings.ReplaceAll(m.Name, "_", "-") + ".ko"
+		order, files[m.Name] = order+file+"\n", filepath.Join(dir, file+suffix)
+		must(t, errors.Join(err, w.Close(), os.WriteFile(files[m.Name], packed.Bytes(), 0o600)))
+	}
+	must(t, errors.Join(os.WriteFile(dir+"/modules.order", []byte(order), 0o600),
+		os.WriteFile(dir+"/modules.builtin", builtIn, 0o600)))
+	got, err := modulesOf(path)
+	if must(t, err); !slices.EqualFunc(got, want, func(a, b kernel.Module) bool { return bytes.Equal(a.Content, b.Content) }) {
+		t.Errorf("%d modules that differ from the %d plain ones", len(got), len(want))
+	}
+
+	for _, c := range []struct {
+		harm func() error
+		want string
+	}{
+		{func() error { return errors.Join(os.Remove(files["erofs"]), os.Remove(files["failover"])) }, "lacks failover, erofs"},
+		{func() error { return os.Truncate(files["overlay"], 100) }, files["overlay"]},
+		{func() error { return os.Truncate(path, 1<<20) }, "truncated"},
+		{func() error { return os.WriteFile(path, make([]byte, 4096), 0o600) }, path},
+	} {
+		must(t, c.harm())
+		if _, err := modulesOf(path); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("got %v, want %q", err, c.want)
+		}
+	}
+}

@@ -1,0 +1,143 @@
+package trials
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+
+	"fermata/experiments/internal/containers"
+	"fermata/protocol/mustrun"
+)
+
+// containerJobs runs jobs of an ordinary user on n1, in the directory home.
+type containerJobs struct {
+	*rig
+	home string
+	last *int // ID of a job
+}
+
+func newContainerJobs(t *testing.T) containerJobs {
+	r := newContainerRig(t, 1)
+	j := containerJobs{r, filepath.Join(r.Dir, "home"), new(int)}
+	r.check(run(r.Context(), "sh", "-ec", `cd "$0"; chmod 755 . nodes nodes/n1; install "$1" fermata
+install "${1%/*}/fermata-init" .; install -d -m 1777 cache; install -d -m 700 -o "$3" home
+cp "$2/vmlinuz" .; mkdir modules; cp -al "$2"/modules/* modules 2>/dev/null || cp -a "$2"/modules/* modules`,
+		r.Dir, r.Fermata, mustrun.GuestDir(t), strconv.Itoa(nobody)))
+	return j
+}
+
+// begin starts a job. end waits for it, and compares its status and its output.
+func (j containerJobs) begin(args ...string) (job *exec.Cmd, output func() string, end func(int, ...string)) {
+	j.Helper()
+	*j.last++
+	id, user, node := strconv.Itoa(*j.last), strconv.Itoa(nobody), filepath.Join(j.Dir, "nodes", "n1")
+	hook := func(args ...string) {
+		j.check(run(j.Context(), j.Fermata, append(args, "--job", id, "--config", node+"/agent.yaml")...))
+	}
+	hook("job", "begin", "--user", user)
+	job = exec.CommandContext(j.Context(), "nsenter", append([]string{"-t", j.agentPID("n1"), "-n", "-S", user, "-G", user,
+		j.Dir + "/fermata", "job", "run", "--job", id, "--interval", "never"}, args...)...)
+	job.Dir, job.Env = j.home, []string{
+		"PATH=/usr/bin:/bin", "FERMATA_JOBS_DIR=" + node + "/jobs",
+		"FERMATA_CONTAINER_CACHE=" + j.Dir + "/cache", "FERMATA_CONTAINER_KERNEL=" + j.Dir + "/vmlinuz",
+	}
+	file, err := os.Create(filepath.Join(j.Dir, "job.out"))
+	j.check(err)
+	job.Stdout, job.Stderr = file, file
+	j.check(job.Start())
+	j.check(file.Close())
+	output = func() string {
+		all, err := os.ReadFile(file.Name())
+		j.check(err)
+		return string(all)
+	}
+	return job, output, func(status int, patterns ...string) {
+		j.Helper()
+		_ = job.Wait() // the status says it
+		hook("job", "end")
+		if job.ProcessState.ExitCode() != status {
+			j.Errorf("job %q: %v, want status %d:\n%s", args, job.ProcessState, status, output())
+		}
+		for _, pattern := range patterns {
+			if !regexp.MustCompile("(?m)" + pattern).MatchString(output()) {
+				j.Errorf("job %q: its output lacks %q:\n%s", args, pattern, output())
+			}
+		}
+	}
+}
+
+func (j containerJobs) want(status int, pattern string, args ...string) {
+	j.Helper()
+	_, _, end := j.begin(args...)
+	end(status, pattern)
+}
+
+// pauseAt lets a job run until it has printed a line, and then tells it that its time is up.
+func (j containerJobs) pauseAt(line string, args []string, patterns ...string) {
+	j.Helper()
+	job, output, end := j.begin(args...)
+	j.until(line, func() bool {
+		if strings.Contains(output(), "fermata: job run") {
+			j.Fatal(output())
+		}
+		return strings.Contains(output(), line)
+	})
+	j.check(job.Process.Signal(syscall.SIGUSR1))
+	end(paused, patterns...)
+}
+
+func (j containerJobs) readable(path string) string {
+	j.check(run(j.Context(), "chmod", "-R", "a+rX", path))
+	return path
+}
+
+func TestContainer_JobKeepsItsImage(t *testing.T) {
+	j := newContainerJobs(t)
+	image := j.readable(j.writeImage("old"))
+	j.check(os.WriteFile(filepath.Join(j.home, "solve"), []byte("#!/app/sleep\n"), 0o755))
+	const script = `echo "begun in $PWD with $0 and $(pidof sleep)"; [ -x "$0" ] || exit
+until [ -e /tmp/go-on ]; do sleep 0.2; done; cat data >result; tail /dev/zero; exit 0`
+	args := []string{"--key", "k", "--memory", "160MiB", "--container", image, "--", "sh", "-c", script, "./solve"}
+	j.pauseAt("begun in", args, `^begun in /app with \./solve and $`)
+	j.readable(j.writeImage("new"))
+	j.pauseAt("restarted", args, "changes to the image have no effect")
+
+	j.check(os.RemoveAll(image))
+	_, output, end := j.begin(args...)
+	j.until("the restart", func() bool { return strings.Contains(output(), "does no harm") })
+	j.wantOf("job-65534-k/g1", "touch /tmp/go-on", 0, "")
+	end(0, "guest g1 has run out of memory")
+	if got, err := os.ReadFile(filepath.Join(j.home, "result")); string(got) != "old" {
+		t.Errorf("the result is %q, %v", got, err)
+	}
+	if left, err := os.ReadDir(j.home); len(left) != 2 {
+		t.Errorf("the job has left %v, %v", left, err)
+	}
+}
+
+func TestContainer_JobEndsWithItsEntryPoint(t *testing.T) {
+	j := newContainerJobs(t)
+	image := filepath.Join(j.Dir, "image")
+	args := []string{"--key", "k", "--memory", "128MiB", "--container", image}
+	build := func(entryPoint ...string) {
+		j.check(containers.Write(j.Context(), image, v1.Config{Entrypoint: entryPoint},
+			j.tree(map[string]string{"sh": "busybox"})))
+		j.readable(image)
+	}
+	build()
+	j.want(2, "no entry point", args...)
+	build("/sh", "-c", "cat; echo failing; exit 3")
+	j.want(3, "^failing$", args...)
+	// Without a checkpoint, the earlier image must not run in place of one that is missing.
+	j.check(os.RemoveAll(image))
+	j.want(3, "there is no checkpoint to continue.*no such file", args...)
+	build("/sh", "-c", "echo mended")
+	j.want(0, "^mended$", args...)
+}
