@@ -6,12 +6,14 @@ import (
 	"testing"
 
 	"fermata/experiments/walk/internal/model"
+	"fermata/protocol/mustrun"
 )
 
 // walkFrom takes 100 steps with each of three seeds. The logs of a seed that fails outlast the test.
 func walkFrom(t *testing.T, seed int) {
 	needInstallation(t)
 	args := []string{"-seed", strconv.Itoa(seed), "-seeds", "3", "-steps", "100", "-parallel", "3", "-keep-going"}
+	args = append(args, "-guest-dir", mustrun.GuestDir(t))
 	args = append(args, "-slow", "2") // three labs make two processors a busy machine
 	if err := run(t.Context(), args, t.Output(), t.Output()); err != nil {
 		t.Fatal(err)
@@ -58,6 +60,24 @@ func TestLong_RepeatedWork(t *testing.T) {
 			{ $f checkpoint w; sleep 1; $f rollback w; } >&2; echo '{"clusters": [{"name": "w", "final": true}]}'`},
 	} {
 		t.Run(l.step, func(t *testing.T) { l.wantFound(t, o) })
+	}
+}
+
+// TestLong_WrongContainers harms a container's files, which its guests must notice. It takes about 2 minutes.
+func TestLong_WrongContainers(t *testing.T) {
+	o := prepared(t, "-seed", containerSeed)
+	for what, harm := range map[string]string{
+		// The guests have this page in memory, so only a read from the disk shows it.
+		"image": `root=$(echo /run/lock/containers/0/*/root | cut -d' ' -f1)
+			echo harm | dd of=$root conv=notrunc bs=1 seek=$(($(stat -c %s $root) - 2000000))`,
+		"file": `$f exec w/g2 -- 'echo harm | dd of=/state/1 conv=notrunc'`,
+	} {
+		t.Run(what, func(t *testing.T) {
+			l := lie{model.WrongData, "rollback", "rollback", `$f "$@" --eager; ` + harm + " >&2"}
+			if found := l.find(t, o); !strings.Contains(found, "has a wrong "+what) {
+				t.Errorf("found %q, want a wrong %s", found, what)
+			}
+		})
 	}
 }
 

@@ -17,9 +17,11 @@ import (
 	"strings"
 	"time"
 
+	"fermata/experiments/internal/containers"
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
 	"fermata/experiments/walk/internal/guest"
+	"fermata/experiments/walk/internal/image"
 	"fermata/experiments/walk/internal/rig"
 	"fermata/experiments/walk/internal/walker"
 )
@@ -54,7 +56,8 @@ func parse(args []string, stderr io.Writer) (o options, asJSON bool, err error) 
 	flags.BoolVar(&o.verbose, "v", false, "print each step, command and event")
 	flags.StringVar(&o.Dir, "dir", os.TempDir(), "`directory` that keeps the logs of failed seeds")
 	flags.StringVar(&o.Fermata, "fermata", "", "the `binary` to test; default: this tree, with failpoints")
-	flags.StringVar(&o.Kernel, "guest", "", "the guest's `kernel` from -bundle; default: compile it")
+	flags.StringVar(&o.Kernel, "guest", "", "the guest's `kernel` from -bundle, which has no containers; default: compile it")
+	flags.StringVar(&o.GuestDir, "guest-dir", "build/guest", "`directory` with the kernel for containers")
 	flags.StringVar(&o.bundle, "bundle", "", "only write fermata and guest to this `directory`, for another machine")
 	flags.StringVar(&o.Accel, "accel", "tcg", "tcg or kvm")
 	flags.IntVar(&o.Slow, "slow", 1, "multiply leases and time limits by this `factor`, for a slow or busy machine")
@@ -63,22 +66,26 @@ func parse(args []string, stderr io.Writer) (o options, asJSON bool, err error) 
 	asJSON, err = result.ParseFlags(flags, args, func() error {
 		isComma := func(c rune) bool { return c == ',' }
 		o.Without, o.Favour = strings.FieldsFunc(*without, isComma), strings.FieldsFunc(*favour, isComma)
+		if o.Kernel != "" || o.bundle != "" {
+			o.Without = append(o.Without, contained)
+		}
 		return o.check()
 	})
 	flags.Visit(func(f *flag.Flag) {
-		if slices.Contains([]string{"fermata", "guest", "accel", "slow", "without", "favour"}, f.Name) {
+		if slices.Contains([]string{"fermata", "guest", "guest-dir", "accel", "slow", "without", "favour"}, f.Name) {
 			o.repeat += fmt.Sprintf(" -%s=%s", f.Name, f.Value)
 		}
 	})
 	return o, asJSON, err
 }
 
-// spilling is a setting that -without turns off, because earlier releases refuse it.
-const spilling = "spill"
+// The settings that -without turns off, because earlier releases refuse them.
+const spilling, contained = "spill", "container"
 
 // optionalSteps leaves one step that always has something to do.
 func optionalSteps() []string {
-	return append(slices.DeleteFunc(walker.Names(), func(name string) bool { return name == "checkpoint" }), spilling)
+	steps := slices.DeleteFunc(walker.Names(), func(name string) bool { return name == "checkpoint" })
+	return append(steps, spilling, contained)
 }
 
 func (o options) check() (err error) {
@@ -138,9 +145,18 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	return err
 }
 
+func (o options) hasContainers() bool {
+	for i := range o.seeds {
+		if o.nth(i).Settings.Container {
+			return true
+		}
+	}
+	return false
+}
+
 // build writes the programs that no flag names to dir, and makes all paths absolute.
 func (o *options) build(ctx context.Context, dir string) (err error) {
-	for _, path := range []*string{&dir, &o.Dir, &o.Fermata, &o.Kernel} {
+	for _, path := range []*string{&dir, &o.Dir, &o.Fermata, &o.Kernel, &o.GuestDir} {
 		if *path != "" {
 			if *path, err = filepath.Abs(*path); err != nil {
 				return err
@@ -150,9 +166,18 @@ func (o *options) build(ctx context.Context, dir string) (err error) {
 	if err := errors.Join(os.MkdirAll(dir, 0o755), os.MkdirAll(o.Dir, 0o755)); err != nil {
 		return err
 	}
-	if o.Fermata == "" {
+	if o.hasContainers() {
+		if _, err := os.Stat(filepath.Join(o.GuestDir, "vmlinuz")); err != nil {
+			return fmt.Errorf("%w; run make guests, or give -without %s", err, contained)
+		}
+		o.Program = filepath.Join(dir, "program")
+		err = image.BuildProgram(ctx, o.Program)
+	}
+	if o.Fermata == "" && err == nil {
 		o.Fermata = filepath.Join(dir, "fermata")
-		err = labrun.Build(ctx, o.Fermata, "failpoints")
+		if err = labrun.Build(ctx, o.Fermata, "failpoints"); err == nil && o.hasContainers() {
+			_, err = containers.Provide(ctx, o.Fermata, o.GuestDir) // each rig has its own copy of the kernel
+		}
 	}
 	if o.Kernel == "" && err == nil {
 		o.Kernel = filepath.Join(dir, "guest")

@@ -27,13 +27,13 @@ func needInstallation(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs whole installations")
 	}
-	mustrun.Need(t, mustrun.Root, mustrun.NetNS, mustrun.QEMU, mustrun.UFFD, mustrun.Tools)
+	mustrun.Need(t, mustrun.Root, mustrun.NetNS, mustrun.QEMU, mustrun.UFFD, mustrun.Tools, mustrun.GuestImage)
 }
 
 func prepared(t *testing.T, args ...string) options {
 	t.Helper()
 	needInstallation(t)
-	o, _, err := parse(append(args, "-slow", "2", "-dir", t.TempDir()), io.Discard)
+	o, _, err := parse(append(args, "-slow", "2", "-dir", t.TempDir(), "-guest-dir", mustrun.GuestDir(t)), io.Discard)
 	if err == nil {
 		err = o.build(t.Context(), t.TempDir())
 	}
@@ -45,7 +45,9 @@ func prepared(t *testing.T, args ...string) options {
 
 // TestWalk is the short form of the long tests. A busy machine takes fewer steps.
 func TestWalk(t *testing.T) {
-	r, err := walkSeeds(t.Context(), prepared(t, "-for", "1m", "-seeds", "100", "-steps", "50"), t.Output())
+	t.Parallel()
+	o := prepared(t, "-for", "1m", "-seeds", "100", "-steps", "50", "-without", contained)
+	r, err := walkSeeds(t.Context(), o, t.Output())
 	r.print(t.Output())
 	if err != nil {
 		t.Fatal(err)
@@ -58,6 +60,44 @@ func TestWalk(t *testing.T) {
 	}
 }
 
+// containerSeed is the first one whose guests are containers.
+const containerSeed = "2"
+
+// TestWalk_Container has a script, because a minute has too few steps with Linux to leave them to chance.
+func TestWalk_Container(t *testing.T) {
+	t.Parallel()
+	cfg := prepared(t, "-seed", containerSeed).nth(0)
+	cfg.Script = []plan.Move{{Step: "replace-image"}, {Step: "lose-image"}, {Step: "login"}}
+	cfg.Settings.Hooks = true
+	out, err := walkSeed(t.Context(), cfg, t.Output())
+	if err != nil || out.Finding != nil {
+		t.Fatalf("found %v, %v", out.Finding, err)
+	}
+	for _, m := range cfg.Script {
+		if out.Tally.Outcomes[m.Step][walker.Succeeded] != 1 {
+			t.Errorf("%s has not succeeded: %v", m.Step, out.Tally.Outcomes[m.Step])
+		}
+	}
+	if taken := out.Tally.Seen["checkpoints taken"]; taken["with references"] == 0 {
+		t.Errorf("no checkpoint refers to the image: %v", taken)
+	}
+}
+
+func TestSeeds_OneInFourHasContainers(t *testing.T) {
+	for line, want := range map[string]int{"": 25, "-without container": 0, "-guest main.go": 0} {
+		o, _, err := parse(strings.Fields(line), io.Discard)
+		got := 0
+		for i := range 100 {
+			if o.nth(i).Settings.Container {
+				got++
+			}
+		}
+		if err != nil || got != want {
+			t.Errorf("with %q, %d of 100 seeds have containers, %v; want %d", line, got, err, want)
+		}
+	}
+}
+
 // lie is a script in front of the real binary, which changes what a command does.
 type lie struct {
 	want          model.Kind
@@ -67,10 +107,18 @@ type lie struct {
 
 func (l lie) wantFound(t *testing.T, o options) {
 	t.Parallel()
+	l.find(t, o)
+}
+
+// find returns the text of the finding.
+func (l lie) find(t *testing.T, o options) string {
 	cfg := o.Config
 	cfg.Fermata, cfg.Script = filepath.Join(t.TempDir(), "fermata"), []plan.Move{{Step: l.step}}
 	cfg.Settings = plan.Settings{
 		Nodes: []plan.Memory{plan.Shared}, CaptureMiB: 64, Compression: "s2", Guests: 2, GuestMiB: 16,
+	}
+	if o.hasContainers() {
+		cfg.Settings = cfg.Settings.InContainers(cfg.Seed)
 	}
 	script := "#!/bin/sh -e\nf=" + o.Fermata + "\n" +
 		`[ "$3" = ` + l.command + ` ] || exec $f "$@"; f="$f $1 $2"; shift 2; ` + l.instead
@@ -79,8 +127,9 @@ func (l lie) wantFound(t *testing.T, o options) {
 	}
 	out, err := walkSeed(t.Context(), cfg, t.Output())
 	if err != nil || out.Finding == nil || out.Finding.Kind != l.want {
-		t.Errorf("found %v, %v; want %s", out.Finding, err, l.want)
+		t.Fatalf("found %v, %v; want %s", out.Finding, err, l.want)
 	}
+	return out.Finding.Text
 }
 
 func TestWalk_FindsWhatIsWrong(t *testing.T) {

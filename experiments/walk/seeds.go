@@ -56,10 +56,7 @@ func walkSeeds(ctx context.Context, o options, progress io.Writer) (report, erro
 			if enough || ctx.Err() != nil {
 				return ctx.Err()
 			}
-			cfg := o.Config
-			cfg.Seed += uint64(i)
-			cfg.Settings = plan.Draw(cfg.Seed)
-			cfg.Settings.Spill = cfg.Settings.Spill && !slices.Contains(o.Without, spilling)
+			cfg := o.nth(i)
 			out, err := walkSeed(ctx, cfg, progress)
 			if err != nil {
 				return err
@@ -82,6 +79,18 @@ func walkSeeds(ctx context.Context, o options, progress io.Writer) (report, erro
 	}
 	err := all.Wait()
 	return r, err
+}
+
+// nth returns the configuration of a seed, counted from the first.
+func (o options) nth(i int) walker.Config {
+	cfg := o.Config
+	cfg.Seed += uint64(i)
+	cfg.Settings = plan.Draw(cfg.Seed)
+	cfg.Settings.Spill = cfg.Settings.Spill && !slices.Contains(o.Without, spilling)
+	if plan.HasContainer(cfg.Seed) && !slices.Contains(o.Without, contained) {
+		cfg.Settings = cfg.Settings.InContainers(cfg.Seed)
+	}
+	return cfg
 }
 
 // walkSeed walks one seed in a process of its own, and in a new directory below that of cfg.

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"fermata/experiments/walk/internal/guest"
+	"fermata/experiments/walk/internal/image/content"
 )
 
 // Mode is the command that runs a campaign.
@@ -27,6 +28,7 @@ type Campaign struct {
 	Stamps     map[string][]guest.Stamp // that each guest may have there; never 0
 	Guests     []string
 	Timeout    string // of each step
+	Container  bool   // the guests have logins, and lose what is typed while they boot
 
 	Victim string
 	Hold   string // a kind of fault that leaves the victim intact, with its keys
@@ -72,7 +74,10 @@ func (c Campaign) YAML() string {
 		line("load: [{in: %s, type: %q}]", c.Victim, guest.Request(loadID, writeStamp, guest.Scribble|guest.WriteDisks))
 		line("plans: [{name: cut, faults: [{kind: power-cut, guests: %s, at: 500ms, for: 100ms}]}]", c.Victim)
 	}
-	line("heal: [{type: %q, expect: '%s', timeout: %s}]", trialRequest, `^9\d+00000 .* \.$`, c.Timeout)
+	if line("heal:"); c.Container {
+		line("  - {run: test -e %s, timeout: %s}", content.Ready, c.Timeout)
+	}
+	line("  - {type: %q, expect: '%s', timeout: %s}", trialRequest, `^9\d+00000 .* \.$`, c.Timeout)
 	line("checks:\n  - {name: undone, host: 'test ! -e \"$FERMATA_TRIAL_DIR/struck\"'}")
 	for _, name := range c.Guests {
 		line("  - %s", c.check(name))

@@ -32,7 +32,7 @@ type Answer struct {
 	Heard Stamp // that its neighbour had when it sent the latest frame
 	// Gap holds Heard and Stamp as they were when the chain of frames last broke; zeros if it never has.
 	Gap   [2]Stamp
-	Wrong string // the first thing that was not as it must be: page, block or code; empty: nothing
+	Wrong string // the first thing that was not as it must be: page, block, code, image and so on; empty: nothing
 	Where uint32 // its number
 	Line  string // as it was printed
 }

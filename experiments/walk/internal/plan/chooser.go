@@ -12,6 +12,7 @@ import (
 const (
 	settingsStream = iota + 1
 	movesStream
+	containerStream
 )
 
 // Role says how a step combines with others.

@@ -40,9 +40,29 @@ type Settings struct {
 	Disks    []Disk
 	Gateway  bool
 	Recovery bool // is automatic at first
+
+	Container  bool // the guests run Linux, from the image of a container
+	ChangesMiB int  // the size of its writable disk
+	Hooks      bool // they run programs and freeze their file systems around each cut
 }
 
-// Draw returns the settings of a seed.
+// HasDisks reports whether the guests write to any.
+func (s Settings) HasDisks() bool { return len(s.Disks) > 0 || s.Container }
+
+// HasContainer reports whether the guests of a seed are containers.
+func HasContainer(seed uint64) bool { return seed%4 == 2 }
+
+// InContainers returns the settings with containers as guests. These have about eight times the data, so the limits
+// grow with them. Logins need a gateway.
+func (s Settings) InContainers(seed uint64) Settings {
+	r := rand.New(rand.NewPCG(seed, containerStream))
+	s.Container, s.Gateway, s.Guests, s.GuestMiB = true, true, 2, 128
+	s.ChangesMiB, s.Hooks = Pick(r, 64, 32<<10), r.IntN(2) == 0
+	s.TierMiB, s.StorageMiBPerS, s.LazyMiBPerS = 4*s.TierMiB, 8*s.StorageMiBPerS, 8*s.LazyMiBPerS
+	return s
+}
+
+// Draw returns the settings of a seed, without containers.
 func Draw(seed uint64) Settings {
 	r := rand.New(rand.NewPCG(seed, settingsStream))
 	s := Settings{

@@ -28,7 +28,10 @@ type Config struct {
 	Lease   time.Duration
 	Encrypt bool
 	TierMiB int // 0: no tiers
+	NodeMiB int // the memory that each node offers
 	Nodes   []NodeConfig
+
+	ContainerKernel string // the site's, as a name for Path; optional
 }
 
 // NodeConfig describes a node.
@@ -89,6 +92,9 @@ func (r *Rig) Dial(ctx context.Context) (*client.Client, error) {
 func (r *Rig) Command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := r.Head.command(ctx, append([]string{r.cfg.Fermata, "--lab", r.Path()}, args...)...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
+	if r.cfg.ContainerKernel != "" {
+		cmd.Env = append(os.Environ(), "FERMATA_CONTAINER_KERNEL="+r.Path(r.cfg.ContainerKernel))
+	}
 	return cmd
 }
 
@@ -117,7 +123,7 @@ memory_dir: %s
 jobs_dir: %s
 allowed_paths: [%s]
 cgroup: none
-memory_mib: 1536
+memory_mib: %d
 `
 )
 
@@ -133,7 +139,7 @@ func (r *Rig) configure() error {
 		fmt.Sprintf(headSettings, r.Path("coordinator.sock"), r.Head.address, r.cfg.Lease, r.Path(etcdDir))))
 	for i, n := range r.Nodes {
 		settings := fmt.Sprintf(nodeSettings,
-			n.Name, n.address, r.Head.address, n.Dir(State), n.Dir(Memory), r.Path(n.Name, "jobs"), r.Path())
+			n.Name, n.address, r.Head.address, n.Dir(State), n.Dir(Memory), r.Path(n.Name, "jobs"), r.Path(), r.cfg.NodeMiB)
 		if r.cfg.TierMiB > 0 {
 			settings += fmt.Sprintf("tier: {dir: %s, size_mib: %d}\n", n.Dir(Tier), r.cfg.TierMiB)
 		}

@@ -39,11 +39,14 @@ func startCampaign(mode campaign.Mode) func(*act) error {
 			Victim: a.pick(a.guests...), Hold: a.pick("pause", "freeze", "slow, speed: 30%"),
 			Doomed: a.oneIn(2), Budget: 1 + a.rand.IntN(2),
 		}}
+		if c.Container = a.Settings.Container; c.Container {
+			c.Timeout = a.patience().String()
+		}
 		c.Checkpoint = a.recent(slices.DeleteFunc(a.stable(), func(source model.Checkpoint) bool {
 			mayBoot := func(g string) bool { return slices.Contains(a.model.Stamps(source.ID, g), 0) }
 			return slices.ContainsFunc(a.guests, mayBoot)
 		}))
-		if c.Checkpoint == "" || mode == campaign.Crashes && len(a.Settings.Disks) == 0 {
+		if c.Checkpoint == "" || mode == campaign.Crashes && !a.Settings.HasDisks() {
 			return errSkipped
 		}
 		for _, g := range a.guests {

@@ -14,6 +14,9 @@ func (a *act) stop(cluster string) error {
 }
 
 func (a *act) start() error {
+	if err := a.refillCache(); err != nil {
+		return err
+	}
 	rep, err := a.call(command{line: "cluster start " + a.cluster, excuse: a.inDoubt, failed: func(from time.Time) {
 		a.noteBoot(model.Span{From: from}, a.guests...)
 	}})
@@ -85,12 +88,20 @@ func (a *act) down() error {
 	return err
 }
 
-// reboot has to force it, because the guests have no logins. One that it reports must have happened.
+// reboot has to force it, unless the guests have logins. A disturbed shutdown might end after the move.
 func (a *act) reboot() error {
 	victim := a.pick(a.guests...)
+	if a.Settings.Container && !a.shared && !a.oneIn(3) {
+		return a.shutDownAndBoot(victim)
+	}
+	return a.rebootWith(victim, "--force")
+}
+
+// rebootWith reboots a guest. A reboot that the command reports must have happened.
+func (a *act) rebootWith(victim, flags string) error {
 	a.note(func(t *turn) { t.Lossy = true })
 	rep, err := a.call(command{
-		line:   fmt.Sprintf("reboot %s/%s --force", a.cluster, victim),
+		line:   fmt.Sprintf("reboot %s/%s %s", a.cluster, victim, flags),
 		failed: func(from time.Time) { a.noteBoot(model.Span{From: from}, victim) },
 	})
 	if err == nil {
@@ -105,12 +116,8 @@ func (a *act) branch() error {
 	if source == "" {
 		return errSkipped
 	}
-	for _, c := range a.clusters {
-		if c.GetName() != original {
-			if err := a.remove(c.GetName()); err != nil {
-				return err
-			}
-		}
+	if err := a.removeBranches(); err != nil {
+		return err
 	}
 	name := a.newName(branchPrefix)
 	line := fmt.Sprintf("branch %s --as %s %s%s", source, name, a.loading(), a.pick("", a.placement()))
@@ -118,6 +125,17 @@ func (a *act) branch() error {
 		return a.restoreBy(line+" --count 2", source, name+"-1", name+"-2")
 	}
 	return a.restoreBy(line, source, name)
+}
+
+func (a *act) removeBranches() error {
+	for _, c := range a.clusters {
+		if c.GetName() != original {
+			if err := a.remove(c.GetName()); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 func (w *walker) newName(prefix string) (name string) {

@@ -64,6 +64,7 @@ type report struct {
 	Epoch            uint64
 	CheckpointID     string `json:"checkpoint_id"`
 	FramesInjected   int    `json:"frames_injected"`
+	ReferredBytes    int    `json:"memory_on_disk_bytes"`
 	Loads            []struct{ Way, Reason string }
 	Branches         []report
 	Existed          bool

@@ -1,7 +1,9 @@
 package walker
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"fermata/experiments/walk/internal/guest"
@@ -61,17 +63,24 @@ func (a *act) injectGuest() error {
 }
 
 func (a *act) injectDisk() error {
-	if len(a.Settings.Disks) == 0 {
+	if !a.Settings.HasDisks() {
 		return errSkipped
 	}
 	fault := a.pick("disk-error", "disk-error --probability 30% --skip 1", "disk-stall", "disk-slow --iops 10",
 		"disk-watch")
+	// Only a container's own disks get errors. Linux kills a program whose code it cannot read, and ext4 gives up.
+	if a.Settings.Container && strings.HasPrefix(fault, "disk-error") {
+		if len(a.Settings.Disks) == 0 {
+			return errSkipped
+		}
+		fault += fmt.Sprint(" --disk d", 1+a.rand.IntN(len(a.Settings.Disks)))
+	}
 	return a.inject(a.pick(a.guests...), fault+" --for 2s")
 }
 
 func (a *act) injectReset() error {
 	victim, fault := a.pick(a.guests...), a.pick("reset", "kill --for 500ms")
-	if len(a.Settings.Disks) > 0 && a.oneIn(2) {
+	if a.Settings.HasDisks() && a.oneIn(2) {
 		fault = "power-cut --after 100ms --for 500ms" + a.pick("", " --torn", " --tear any", " --keep-writes")
 	}
 	a.expectBoot(victim)

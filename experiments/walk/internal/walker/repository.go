@@ -62,7 +62,7 @@ func (a *act) compact() error { return a.run("repo prune --compact-below 0.99") 
 func (a *act) exportAndImport() error {
 	id, file := a.recent(a.stable()), a.rig.Path(a.newName("export"))
 	defer os.Remove(file)
-	if err := a.withStable(id, "checkpoints export -f "+file); err != nil {
+	if err := a.withStable(id, "checkpoints export -f "+file+a.movedBases()); err != nil {
 		return err
 	}
 	if !a.oneIn(4) {
@@ -72,9 +72,14 @@ func (a *act) exportAndImport() error {
 	}
 	err := a.run("checkpoints import -f %s", file)
 	if err == nil && !a.shared {
-		a.note(func(t *turn) { t.Deleted = slices.DeleteFunc(t.Deleted, func(d string) bool { return d == id }) })
+		a.noteImport(id)
 	}
 	return err
+}
+
+// noteImport notes that a checkpoint must exist again.
+func (a *act) noteImport(id string) {
+	a.note(func(t *turn) { t.Deleted = slices.DeleteFunc(t.Deleted, func(d string) bool { return d == id }) })
 }
 
 func (a *act) verify() error {

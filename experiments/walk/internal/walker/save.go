@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"fermata/experiments/walk/internal/image/content"
 	"fermata/experiments/walk/internal/model"
 	"fermata/protocol/api"
 )
@@ -28,6 +29,9 @@ func (a *act) take(flags ...string) error {
 	a.saw("checkpoints taken", rep.Level)
 	if bytes.Contains(rep.Guests, []byte(`"spilled_bytes"`)) {
 		a.saw("checkpoints taken", "with spilled memory")
+	}
+	if rep.ReferredBytes >= len(a.guests)*content.FixedFiles*content.FixedBytes { // as much as a container's own files
+		a.saw("checkpoints taken", "with references")
 	}
 	a.note(func(t *turn) {
 		t.Taken = append(t.Taken, model.Checkpoint{

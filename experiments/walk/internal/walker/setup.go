@@ -53,11 +53,21 @@ func (w *walker) setUp(ctx context.Context) (err error) {
 	return w.rest(ctx, a.rand)
 }
 
-func (a *act) create() error { return a.run("cluster create -f %s", a.rig.Path("spec.yaml")) }
+func (a *act) create() error {
+	if err := a.provideSources(a.ctx); err != nil {
+		return err
+	}
+	return a.run("cluster create -f %s", a.rig.Path("spec.yaml"))
+}
 
 func (w *walker) rigConfig() rig.Config {
 	s := w.Settings
-	cfg := rig.Config{Fermata: w.Fermata, Dir: w.Dir, Lease: w.lease(), Encrypt: s.Encrypt, TierMiB: s.TierMiB}
+	cfg := rig.Config{
+		Fermata: w.Fermata, Dir: w.Dir, Lease: w.lease(), Encrypt: s.Encrypt, TierMiB: s.TierMiB, NodeMiB: 1536,
+	}
+	if s.Container {
+		cfg.NodeMiB, cfg.ContainerKernel = 6144, kernelSource
+	}
 	for _, memory := range s.Nodes {
 		node := rig.NodeConfig{HugePages: memory == plan.Huge}
 		if node.HugePages {
@@ -86,12 +96,16 @@ func (w *walker) spec() string {
 			plan.External: "path: base.raw, format: raw",
 		}[kind]))
 	}
+	boots := "kernel: kernel"
+	if w.Settings.Container {
+		boots = w.containerKeys()
+	}
 	spec := fmt.Sprintf(`name: %s
 networks: [{name: lan, gateway: %t}]
 policies: {pause_budget: %s, skew_budget: 0s}
-defaults: {memory: %dMiB, accel: %s, kernel: kernel, disks: [%s]}
+defaults: {memory: %dMiB, accel: %s, %s, disks: [%s]}
 guests:
-`, original, w.Settings.Gateway, w.patience()/4, w.Settings.GuestMiB, w.Accel, strings.Join(disks, ", "))
+`, original, w.Settings.Gateway, w.patience()/4, w.Settings.GuestMiB, w.Accel, boots, strings.Join(disks, ", "))
 	for i, name := range w.guests {
 		spec += fmt.Sprintf("  - {name: %s, nics: [{network: lan, mac: %q}]}\n", name, guest.MAC(i+1, len(w.guests)))
 	}

@@ -27,6 +27,7 @@ const (
 	saves                        // likewise
 	reveals                      // likewise
 	tiered                       // needs tiers
+	contained                    // needs a container
 	saved                        // the cluster first gets a stable checkpoint, unless it has one
 	undrained                    // it mostly gets a transient one, too, if there are tiers
 	leads                        // always begins before the step that it disturbs
@@ -73,6 +74,10 @@ var steps = []step{
 	{"compact", plan.Work, 6, saved | onRepo | onLazy, nil, (*act).compact},
 	{"export-import", plan.Work, 4, saved | onRepo, nil, (*act).exportAndImport},
 	{"verify", plan.Work, 4, saved, nil, (*act).verify},
+
+	{"replace-image", plan.Work, 10, contained | staple | saved | claims | onLazy, restorePoints, (*act).replaceImage},
+	{"lose-image", plan.Solo, 6, contained | staple, nil, (*act).loseImage},
+	{"login", plan.Work, 8, contained | staple | onRound, nil, (*act).login},
 
 	{"campaign-run", plan.Work, 1, ofCampaign, plannedPoints, startCampaign(campaign.Run)},
 	{"campaign-explore", plan.Work, 1, ofCampaign, plannedPoints, startCampaign(campaign.Explore)},
@@ -130,7 +135,8 @@ func (w *walker) options() (all []plan.Option) {
 		if slices.Contains(w.Favour, s.name) {
 			s.weight, s.traits = favouredWeight, s.traits|staple
 		}
-		if (s.traits&tiered == 0 || w.Settings.TierMiB > 0) && !slices.Contains(w.Without, s.name) {
+		possible := (s.traits&tiered == 0 || w.Settings.TierMiB > 0) && (s.traits&contained == 0 || w.Settings.Container)
+		if possible && !slices.Contains(w.Without, s.name) {
 			all = append(all, plan.Option{
 				Name: s.name, Role: s.role, Weight: s.weight, Subjects: uint(s.traits & (onTier | onRepo | onRound | onLazy)),
 				Staple: s.traits&staple != 0, Claims: s.traits&claims != 0, Reveals: s.traits&reveals != 0,

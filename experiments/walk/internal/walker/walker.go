@@ -24,6 +24,8 @@ import (
 // Config describes the walk of one seed.
 type Config struct {
 	Fermata, Kernel string // absolute paths
+	Program         string // of the container; only seeds with one need it, and GuestDir
+	GuestDir        string // of "make guests"
 	Dir             string // for the logs
 	Accel           string
 	Slow            int // factor for the lease and all time limits
@@ -44,6 +46,8 @@ type walker struct {
 	model  *model.Model
 	guests []string
 	log    func(format string, args ...any)
+
+	sources sources
 
 	// These change only while no step runs.
 	client    *client.Client
@@ -90,7 +94,7 @@ func (w *walker) patience() time.Duration { return time.Duration(w.Slow) * time.
 func Walk(ctx context.Context, cfg Config, log io.Writer) (Tally, error) {
 	w := &walker{
 		Config: cfg, log: result.Notes(log), tally: NewTally(),
-		checked: map[string]bool{}, took: map[string]time.Duration{},
+		checked: map[string]bool{}, took: map[string]time.Duration{}, sources: sources{lost: map[string][]byte{}},
 	}
 	for i := range cfg.Settings.Guests {
 		w.guests = append(w.guests, fmt.Sprint("g", i+1))

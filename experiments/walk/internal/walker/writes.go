@@ -12,7 +12,7 @@ import (
 // has booted, which the guest would notice.
 func (a *act) loseWrites() error {
 	g := a.guest()
-	if len(a.Settings.Disks) == 0 {
+	if !a.Settings.HasDisks() {
 		return errSkipped
 	}
 	if _, err := a.probe(a.ctx, a.clusterNamed(a.cluster), g, a.nextStamp(), guest.WriteDisks); err != nil {
