@@ -57,6 +57,10 @@ demo: ready-for-demo ## checkpoint, kill and restart a cluster with a running MP
 demo-control: ready-for-demo ## the same without frames in flight, to show that the demo can fail
 	build/demo --control --out build/demo-control.json
 
+.PHONY: demo-container
+demo-container: guests-for-container ## run an MPI job from an OCI image, kill everything, and restart it
+	$(GO) run ./experiments/container
+
 .PHONY: demo-faults
 demo-faults: guests-for-faults ## find two real bugs of an old etcd by injecting faults, and show that they are fixed
 	$(GO) run ./experiments/faults
