@@ -140,7 +140,8 @@ func tryAll(ctx context.Context, s *site.Site, o options, note func(string, ...a
 	running.SetLimit(o.atOnce)
 	for i, sc := range o.scenarios {
 		running.Go(func() error {
-			t, begun := &trial{Site: s, ctx: ctx, row: row{Scenario: sc.name, Slurm: site.Version()}}, time.Now()
+			t, begun := &trial{Site: s, ctx: ctx, guestDir: o.GuestDir, note: note}, time.Now()
+			t.row = row{Scenario: sc.name, Slurm: site.Version()}
 			err := t.try(sc.run)
 			if err != nil {
 				t.row.Finding, _, _ = strings.Cut(err.Error(), "\n")

@@ -20,6 +20,9 @@ func TestLong_JobResults(t *testing.T) {
 	wantNoFindings(t, "-scenarios=results,results left,guest resets,node leaves")
 }
 
+// TestLong_JobFromSIF needs Apptainer. It takes about 6 minutes.
+func TestLong_JobFromSIF(t *testing.T) { wantNoFindings(t, "-scenarios=sif") }
+
 func wantNoFindings(t *testing.T, choice string) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.UFFD, mustrun.FUSE, mustrun.Slurm, mustrun.Etcd, mustrun.GuestImage)
 	var out bytes.Buffer

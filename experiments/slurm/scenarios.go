@@ -48,6 +48,7 @@ var scenarios = []scenario{
 	{"results left", false, resultsLeft},
 	{"guest resets", false, guestResets},
 	{"results", true, results},
+	{"sif", true, sif},
 	{"array", true, array},
 	{"preemption", true, preemption},
 	{"drain", true, drain},

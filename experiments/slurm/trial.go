@@ -70,9 +70,11 @@ until nc g2 99 -e /bin/sh /w 2>&-; do sleep 0.3; done`, w.steps, cmp.Or(w.pause,
 // trial is one scenario in progress. Its methods end it at the first error, by a panic that try catches.
 type trial struct {
 	*site.Site
-	ctx  context.Context
-	row  row
-	jobs []*job
+	ctx      context.Context
+	guestDir string // the original of GuestDir, with all that "make guests" builds
+	note     func(format string, args ...any)
+	row      row
+	jobs     []*job
 }
 
 // failure is the value of that panic.

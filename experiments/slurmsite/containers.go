@@ -1,0 +1,104 @@
+package slurmsite
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"syscall"
+
+	"fermata/experiments/deb"
+	"fermata/experiments/internal/containers"
+	"fermata/experiments/labrun"
+	"fermata/experiments/printed"
+)
+
+// containersScript runs in the directory of the site.
+const containersScript = `guests=$1 lab=$2
+mkdir -m 1777 containers
+cp -rH "$guests/modules" guest
+chmod -R a+rX guest bin
+for etc in head "$lab"/nodes/*; do
+	printf 'cache: %s\nkernel: %s\n' "$PWD/containers" "$PWD/guest/vmlinuz" >"$etc/containers.yaml"
+	chmod a+rX "$etc" "$etc/containers.yaml"
+done`
+
+// OfferContainers does what an administrator does for containers, and returns the path of the cache. Call it only once.
+func (s *Site) OfferContainers(ctx context.Context, guestDir string) (cache string, err error) {
+	if guestDir, err = filepath.Abs(guestDir); err == nil {
+		_, err = containers.Provide(ctx, s.path("bin/fermata"), guestDir)
+	}
+	if err == nil {
+		_, err = deb.Output(ctx, s.dir, "sh", "-ec", containersScript, "sh", guestDir, s.Lab.Dir)
+	}
+	return s.path("containers"), err
+}
+
+var allowedPaths = regexp.MustCompile(`(?m)^allowed_paths:\n(?: +- .*\n)+`)
+
+// AllowOnly makes a directory the only one in allowed_paths, whereas a lab allows all. No job may be running. The caller
+// must call undo, even after an error.
+//
+// The lab rewrites the settings of each agent that it starts. So it stands still meanwhile, and the agents are ours.
+func (s *Site) AllowOnly(ctx context.Context, dir string) (undo func() error, err error) {
+	var agents []*exec.Cmd
+	heal, err := s.Lab.Lose()
+	undo = func() (err error) {
+		for _, agent := range agents {
+			err = errors.Join(err, labrun.Kill(agent.Process.Pid))
+			_ = agent.Wait() // it was killed
+		}
+		return errors.Join(err, heal())
+	}
+	if err != nil {
+		return undo, err
+	}
+	for _, node := range Nodes {
+		agent, err := s.replaceAgent(ctx, node, dir)
+		if err != nil {
+			return undo, fmt.Errorf("replace the agent of %s: %w", node, err)
+		}
+		agents = append(agents, agent)
+	}
+	return undo, labrun.Poll(ctx, budget, "the new agents", func() (bool, error) {
+		var list printed.Nodes
+		lost := func(n printed.Node) bool { return !n.Alive }
+		return s.Fermata(ctx, &list, "node", "list") == nil && !slices.ContainsFunc(list.Nodes, lost), nil
+	})
+}
+
+func (s *Site) replaceAgent(ctx context.Context, node, allowed string) (*exec.Cmd, error) {
+	dir := filepath.Dir(s.jobsDir(node))
+	config := filepath.Join(dir, "agent.yaml")
+	old, oldErr := s.Lab.AgentPID(node)
+	plane, planeErr := s.Lab.DataPlanePID(node) // it keeps the namespaces
+	settings, err := os.ReadFile(config)
+	if err := errors.Join(oldErr, planeErr, err); err != nil {
+		return nil, err
+	}
+	settings = fmt.Appendf(allowedPaths.ReplaceAll(settings, nil), "allowed_paths: [%q]\n", allowed)
+	if err := errors.Join(os.WriteFile(config, settings, 0o600), labrun.Kill(old)); err != nil {
+		return nil, err
+	}
+	err = labrun.Poll(ctx, budget, "its end", func() (bool, error) {
+		threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", old))
+		return len(threads) == 1 && labrun.ProcessState(old) == 'Z', err
+	})
+	if err != nil {
+		return nil, err
+	}
+	log, err := os.OpenFile(filepath.Join(dir, "agent.log"), os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = log.Close() }() // the agent has its copy
+	agent := exec.Command("nsenter", slices.Concat([]string{"--net", "--mount", "--target", strconv.Itoa(plane)},
+		labrun.Tied(), []string{s.Lab.Fermata, "agent", "--config", config, "--destroy-on-sigint"})...)
+	agent.Stderr, agent.SysProcAttr = log, &syscall.SysProcAttr{Setsid: true}
+	return agent, agent.Start()
+}
