@@ -76,9 +76,9 @@ func mount(what, at, kind string, flags uintptr, options string) error {
 
 func loadModules(names []string) error {
 	for _, name := range names {
-		module, err := os.ReadFile(filepath.Join(plan.Modules, name))
+		module, err := os.Open(filepath.Join(plan.Modules, name))
 		if err == nil {
-			err = unix.InitModule(module, "")
+			err = cmp.Or(unix.FinitModule(int(module.Fd()), "", 0), module.Close())
 		}
 		if err != nil && !errors.Is(err, unix.EEXIST) && !errors.Is(err, unix.ENODEV) { // ENODEV: not for this machine
 			return fmt.Errorf("load the module %s: %w", name, err)

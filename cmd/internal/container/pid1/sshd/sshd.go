@@ -38,7 +38,7 @@ type Config struct {
 type Server struct {
 	net.Listener
 	cfg Config
-	ssh *ssh.ServerConfig
+	ssh func() *ssh.ServerConfig // deriving the keys would delay the boot
 }
 
 // Listen opens the port.
@@ -51,8 +51,15 @@ func Listen(cfg Config) (*Server, error) {
 		}
 		others[string(key.Marshal())] = true
 	}
+	s.ssh = sync.OnceValue(func() *ssh.ServerConfig { return cfg.server(others) })
+	var err error
+	s.Listener, err = (&net.ListenConfig{KeepAliveConfig: KeepAlive}).Listen(context.Background(), "tcp", cfg.Address)
+	return s, err
+}
+
+func (cfg Config) server(others map[string]bool) *ssh.ServerConfig {
 	own := string(cfg.Keys.Client().PublicKey().Marshal())
-	s.ssh = &ssh.ServerConfig{
+	server := &ssh.ServerConfig{
 		Config: ssh.Config{KeyExchanges: []string{ssh.KeyExchangeCurve25519}}, // the cheapest to emulate
 		PublicKeyCallback: func(c ssh.ConnMetadata, key ssh.PublicKey) (*ssh.Permissions, error) {
 			if k := string(key.Marshal()); k != own && (!others[k] || c.User() != cfg.Keys.User) {
@@ -62,10 +69,8 @@ func Listen(cfg Config) (*Server, error) {
 			return nil, err
 		},
 	}
-	s.ssh.AddHostKey(cfg.Keys.Host())
-	var err error
-	s.Listener, err = (&net.ListenConfig{KeepAliveConfig: KeepAlive}).Listen(context.Background(), "tcp", cfg.Address)
-	return s, err
+	server.AddHostKey(cfg.Keys.Host())
+	return server
 }
 
 // Serve accepts logins until the port is closed. Each lasts as long as its connection.
@@ -86,7 +91,7 @@ func (s *Server) Serve() {
 func (s *Server) serveLogin(conn net.Conn) {
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(loginGrace))
-	client, offers, requests, err := ssh.NewServerConn(conn, s.ssh)
+	client, offers, requests, err := ssh.NewServerConn(conn, s.ssh())
 	if err != nil {
 		return
 	}
