@@ -12,16 +12,16 @@ import (
 
 func readGuest(keys string) (*spec.Spec, error) {
 	s, _, err := spec.Read("c.yaml", fmt.Appendf(nil, "{name: c, guests: [{name: g, memory: 1GiB, %s}]}", keys),
-		spec.Origin{Dir: "/work", Getenv: func(name string) string { return "/" + strings.ToLower(name) }})
+		spec.Origin{Dir: "/specs", Getenv: func(name string) string { return "/" + strings.ToLower(name) }})
 	return s, err
 }
 
 func TestContainer_Forms(t *testing.T) {
 	for written, want := range map[string]spec.Container{
-		`a.sif`:                               {Image: "/work/a.sif"},
+		`a.sif`:                               {Image: "/specs/a.sif"},
 		`~/a.sif`:                             {Image: "/home/a.sif"},
 		`"oci:$DATA/images:v1"`:               {Image: "oci:/data/images:v1"},
-		`"docker-archive:a.tar:a:1"`:          {Image: "docker-archive:/work/a.tar:a:1"},
+		`"docker-archive:a.tar:a:1"`:          {Image: "docker-archive:/specs/a.tar:a:1"},
 		`"docker://debian:12"`:                {Image: "docker://debian:12"},
 		`{image: /i, args: []}`:               {Image: "/i", Args: []string{}},
 		`{image: /i, command: [sleep, 010]}`:  {Image: "/i", Command: []string{"sleep", "010"}},

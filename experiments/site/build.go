@@ -43,7 +43,7 @@ cp "$1/` + keyFile + `" build/package/*.{deb,rpm} "$media"
 cp build/guest/{vmlinuz,initrd.img,initrd-small.img} "$media/guests"
 git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T - | tar -xC "$media/source"
 [ "$2" = true ] || CGO_ENABLED=0 go test -c -o "$media" ./nodeagent/capture ./vmm/qemu/ramblock
-cp build/fermata build/fermata-guest "$media/source/build"
+cp build/fermata build/fermata-guest build/fermata-init "$media/source/build"
 chmod -R a+rX "$media/guests"
 mke2fs -q -t ext4 -d "$media" "$1/media.raw" 512M
 rm -r "$media"`

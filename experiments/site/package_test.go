@@ -59,7 +59,7 @@ func TestPackages_HaveTheFilesOfMakeInstall(t *testing.T) {
 			t.Errorf("/usr/%s is not installed", name)
 		}
 	}
-	for _, name := range []string{"usr/bin/fermata", "usr/lib/fermata/fermata-guest"} {
+	for _, name := range []string{"usr/bin/fermata", "usr/lib/fermata/fermata-guest", "usr/lib/fermata/fermata-init"} {
 		program, err := elf.Open(filepath.Join(root, name))
 		if err != nil {
 			t.Fatal(err)

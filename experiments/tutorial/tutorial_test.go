@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"fermata/experiments/guests"
+	"fermata/experiments/internal/containers"
 	"fermata/experiments/internal/world"
 	"fermata/experiments/labrun"
 	"fermata/protocol/mustrun"
@@ -66,19 +67,10 @@ func (t terminal) wantIn(output string, patterns ...string) {
 	}
 }
 
-// newTerminal starts a lab whose outside has only a mirror, and returns a terminal in a directory with the cloud image.
-func newTerminal(t *testing.T) terminal {
-	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.Site, mustrun.SSH, mustrun.Tools)
+// newTerminal starts a lab of four nodes, and returns a terminal in an empty directory.
+func newTerminal(t *testing.T, change func(*labrun.Lab)) (terminal, *labrun.Scratch) {
 	term := terminal{T: t, dir: t.TempDir()}
-	image, mirror, err := guests.StockImage(t.Context(), mustrun.GuestDir(t))
-	term.check(err)
-	term.check(os.Symlink(image, filepath.Join(term.dir, "debian-12-genericcloud-amd64.qcow2")))
-	outside, err := world.New(world.Config{Dir: mirror, Names: []string{guests.MirrorName}})
-	term.check(err)
-	t.Cleanup(func() { term.check(outside.Close()) })
-	lab, err := labrun.NewScratchOf(t.Context(), "", "tutorial", 4, func(l *labrun.Lab) {
-		l.Prefix, l.Args = append(outside.Prefix(), l.Prefix...), append(l.Args, "--nat")
-	})
+	lab, err := labrun.NewScratchOf(t.Context(), "", "tutorial", 4, change)
 	term.check(err)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -90,54 +82,47 @@ func newTerminal(t *testing.T) terminal {
 	term.env = []string{
 		"PATH=" + filepath.Dir(lab.Fermata) + ":" + os.Getenv("PATH"), "FERMATA_LAB=" + lab.Dir, "HOME=" + term.dir,
 	}
+	return term, lab
+}
+
+// newCloudTerminal has the cloud image in its directory, and a lab whose outside has only a mirror.
+func newCloudTerminal(t *testing.T) terminal {
+	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.Site, mustrun.SSH, mustrun.Tools)
+	check := terminal{T: t}.check
+	image, mirror, err := guests.StockImage(t.Context(), mustrun.GuestDir(t))
+	check(err)
+	outside, err := world.New(world.Config{Dir: mirror, Names: []string{guests.MirrorName}})
+	check(err)
+	t.Cleanup(func() { check(outside.Close()) })
+	term, _ := newTerminal(t, func(l *labrun.Lab) {
+		l.Prefix, l.Args = append(outside.Prefix(), l.Prefix...), append(l.Args, "--nat")
+	})
+	check(os.Symlink(image, filepath.Join(term.dir, "debian-12-genericcloud-amd64.qcow2")))
 	return term
 }
 
-// TestLong_Tutorial runs the commands of the tutorial, and then boots the image that they save. It takes about 12
-// minutes.
-func TestLong_Tutorial(t *testing.T) {
-	term := newTerminal(t)
+// cloudHeading divides the tutorial into its two parts.
+const cloudHeading = "\n## Boot a cloud image\n"
+
+func parts(t *testing.T) (first, second string) {
 	page, err := os.ReadFile("../../docs/tutorial.md")
-	term.check(err)
-	const pidOfSolver = "fermata ssh sim/g1 pidof -x solver"
-	var solver, keys string
-	// Each check gets the output of the command that begins with its key.
-	checks := map[string]func(out string){
-		"fermata up": func(out string) {
-			term.wantIn(out, `^g1 +n[12] +running`, `^g2 +n[12] +running`)
-			term.run("fermata node uncordon n3; fermata node uncordon n4")
-			checkAccounts(term)
-		},
-		"fermata exec": func(out string) {
-			term.wantIn(out, `g1\W+g1$`, `g2\W+g2$`)
-			term.wantIn(term.run("fermata ssh sim/g2 'command -v rsync || networkctl --no-legend'"), `eth0 +ether +routable`)
-		},
-		"ssh -F": func(out string) { term.wantIn(out, `^g2$`) },
-		"rsync":  func(string) { term.run("cmp solver fetched/solver && test -x fetched/solver") },
-		"fermata checkpoint": func(string) {
-			solver = term.run(pidOfSolver)
-			term.run("fermata ssh sim/g2 touch /run/late")
-		},
-		"fermata restart": func(string) {
-			term.wantIn(term.run("fermata cluster show sim"), `^g1 +n3 +running`, `^g2 +n4 +running`)
-			term.run("ssh -F sim.config g1.sim ssh g2 test ! -e /run/late")
-		},
-		"fermata ssh sim/g1 tail": func(out string) { term.wantIn(out, `^step$`) },
-		pidOfSolver: func(out string) {
-			term.wantIn(out, `\b(`+strings.Join(strings.Fields(solver), "|")+`)\b`) // also its children of the moment
-			term.wantIn(term.run("fermata ssh sim/g1 'echo fresh >/opt/cached; ls /sys/bus/acpi/devices'"), "QEMUVGID")
-		},
-		"fermata image save": func(string) { // the file was only in the guest's cache
-			term.wantIn(term.run("fermata image export solver disk.raw --format raw && "+
-				"debugfs -R 'cat /opt/cached' 'disk.raw?offset=10485760' && rm disk.raw"), `^fresh$`)
-			keys = clusterKeys(term)
-		},
-		"fermata down": func(string) { term.wantIn(term.run("fermata cluster list -o json"), `"clusters": \[\]`) },
+	first, second, found := strings.Cut(string(page), cloudHeading)
+	if err != nil || !found {
+		t.Fatalf("%v; want the heading %q", err, cloudHeading)
 	}
-	term.run("fermata node cordon n3; fermata node cordon n4") // so that the restart moves both guests
-	for _, m := range prompted.FindAllStringSubmatch(string(page), -1) {
+	return first, second
+}
+
+// follow runs the commands of a part. Each check gets the output of the first command that begins with its key.
+func (t terminal) follow(part string, checks map[string]func(out string)) {
+	t.run("fermata node cordon n3; fermata node cordon n4") // so that a restart moves both guests
+	for _, m := range prompted.FindAllStringSubmatch(part, -1) {
 		line := m[1]
-		out := term.run(line)
+		out := t.run(line)
+		if strings.HasPrefix(line, "fermata up") {
+			t.wantIn(out, `^g1 +n[12] +running`, `^g2 +n[12] +running`)
+			t.run("fermata node uncordon n3; fermata node uncordon n4")
+		}
 		for start, check := range checks {
 			if strings.HasPrefix(line, start) {
 				check(out)
@@ -148,5 +133,65 @@ func TestLong_Tutorial(t *testing.T) {
 	for start := range checks {
 		t.Errorf("the tutorial has no command %s", start)
 	}
+	t.wantIn(t.run("fermata cluster list -o json"), `"clusters": \[\]`)
+}
+
+// TestLong_TutorialOfContainers runs the first part of the tutorial, with an image of Debian's packages. It takes about
+// 2 minutes.
+func TestLong_TutorialOfContainers(t *testing.T) {
+	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.Tools)
+	term, lab := newTerminal(t, func(*labrun.Lab) {})
+	kernel, err := containers.Provide(t.Context(), lab.Fermata, mustrun.GuestDir(t))
+	term.check(err)
+	image, err := containers.OpenMPI().Image(t.Context(), mustrun.GuestDir(t))
+	term.check(err)
+	term.env = append(term.env, kernel, "IMAGE="+image)
+	part, _ := parts(t)
+	var pid string
+	term.follow(part, map[string]func(string){
+		"fermata exec":              func(out string) { term.wantIn(out, `g1\W+g1$`, `g2\W+g2$`) },
+		"fermata ssh box/g1 'nohup": func(out string) { pid = strings.TrimSpace(out) },
+		"fermata restart":           func(out string) { term.wantIn(out, `^g1 +n3 `, `^g2 +n4 `) },
+		"fermata ssh box/g1 'grep":  func(out string) { term.wantIn(out, `^/proc/`+pid+`/comm$`, `^step$`) },
+	})
+}
+
+// TestLong_Tutorial runs the second part, moves its guests as the first does, and then boots the image that it saves.
+// It takes about 12 minutes.
+func TestLong_Tutorial(t *testing.T) {
+	term := newCloudTerminal(t)
+	first, part := parts(t)
+	term.run(regexp.MustCompile(`printf .*`).FindString(first))
+	var keys string
+	term.follow(part, map[string]func(string){
+		"fermata up": func(string) {
+			checkAccounts(term)
+			term.wantIn(term.run("fermata ssh sim/g2 'command -v rsync || networkctl --no-legend'"), `eth0 +ether +routable`)
+		},
+		"ssh -F": func(out string) { term.wantIn(out, `^g2$`) },
+		"rsync": func(string) {
+			term.run("cmp solver fetched/solver && test -x fetched/solver")
+			move(term)
+		},
+		"fermata image save": func(string) { // the file was only in the guest's cache
+			term.wantIn(term.run("fermata image export solver disk.raw --format raw && "+
+				"debugfs -R 'cat /opt/cached' 'disk.raw?offset=10485760' && rm disk.raw"), `^fresh$`)
+			keys = clusterKeys(term)
+		},
+	})
 	bootAgain(term, keys)
+}
+
+// move restarts the guests of the cloud image on other nodes, while a program runs.
+func move(t terminal) {
+	const pidOfSolver = "fermata ssh sim/g1 pidof -x solver"
+	t.run("fermata ssh sim/g1 'nohup /opt/solver >/run/steps 2>&1 </dev/null &'")
+	solver := t.run(pidOfSolver)
+	t.run("fermata checkpoint sim; fermata ssh sim/g2 touch /run/late")
+	t.run("fermata cluster stop sim; fermata restart sim --on g1=n3,g2=n4")
+	t.wantIn(t.run("fermata cluster show sim"), `^g1 +n3 +running`, `^g2 +n4 +running`)
+	t.run("ssh -F sim.config g1.sim ssh g2 test ! -e /run/late")
+	t.wantIn(t.run("fermata ssh sim/g1 tail -n 1 /run/steps"), `^step$`)
+	t.wantIn(t.run(pidOfSolver), `\b(`+strings.Join(strings.Fields(solver), "|")+`)\b`) // also its children of the moment
+	t.wantIn(t.run("fermata ssh sim/g1 'echo fresh >/opt/cached; ls /sys/bus/acpi/devices'"), "QEMUVGID")
 }

@@ -39,7 +39,8 @@ cloud-init gives them their names and the keys for "fermata ssh".
 
 With --container, they run the entry point of a container's image instead, or a
 COMMAND; "fermata container pull --help" lists the sources. The console has its
-output. A guest powers off if that ends with status 0, and fails otherwise.
+output. A guest powers off if that ends with status 0, and fails otherwise. It
+has the image's user, and a disk of 32 GiB for what it writes.
 
 With --file, a specification describes the cluster, and CLUSTER replaces its
 name. The command waits only for guests that have cloud_init and a gateway.

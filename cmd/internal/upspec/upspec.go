@@ -43,7 +43,7 @@ func (f *Flags) Define() *pflag.FlagSet {
 	set.StringVar(&f.memory, "memory", "1GiB", "`size` of each guest's memory")
 	set.IntVar(&f.vcpus, "vcpus", 1, "processors of each guest")
 	set.StringVar(&f.cpu, "cpu", "", "CPU `model` of QEMU, or host")
-	set.StringVar(&f.diskSize, "disk-size", "", "`size` of each disk (default: its image's)")
+	set.StringVar(&f.diskSize, "disk-size", "", "`size` of each disk (default: the image's)")
 	set.StringVar(&f.firmware, "firmware", "auto", "auto, bios or uefi")
 	set.StringVar(&f.accel, "accel", "auto", "auto, kvm or tcg")
 	set.StringVar(&f.user, "user", "root", "`name` of the user who logs in")
