@@ -82,6 +82,14 @@ var answers = map[string]table{
 		{"MPI job, s", spread("mpi_s")},
 		{"n", samples("mpi_s")},
 	}},
+	"containerboot": {result: "containerboot", command: "containerboot", columns: []column{
+		{"container, s", spread("container_s")},
+		{"ratio to BusyBox", spread("ratio_to_busybox")},
+		{"n", samples("ratio_to_busybox")},
+		{"ratio to a cloud image", spread("ratio_to_cloud")},
+		{"references, %", spread("referred_percent")},
+		{"n", samples("ratio_to_cloud")},
+	}},
 	"conversion": {result: "conversion", command: "conversion", columns: []column{
 		{"files", median("files")},
 		{"`pull`, s", spread("pull_s")},
