@@ -9,45 +9,46 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-// walkFrom takes 100 steps with each of three seeds. The logs of a seed that fails outlast the test.
+// walkFrom takes 100 steps with each of three seeds; one with containers may run out of time first. The logs of a
+// seed that fails outlast the test.
 func walkFrom(t *testing.T, seed int) {
 	needInstallation(t)
 	args := []string{"-seed", strconv.Itoa(seed), "-seeds", "3", "-steps", "100", "-parallel", "3", "-keep-going"}
-	args = append(args, "-guest-dir", mustrun.GuestDir(t))
+	args = append(args, "-for", "8m", "-guest-dir", mustrun.GuestDir(t))
 	args = append(args, "-slow", "2") // three labs make two processors a busy machine
 	if err := run(t.Context(), args, t.Output(), t.Output()); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TestLong_Walk1 takes about 6 minutes.
+// TestLong_Walk1 takes about 9 minutes.
 func TestLong_Walk1(t *testing.T) { walkFrom(t, 1) }
 
-// TestLong_Walk2 takes about 6 minutes.
+// TestLong_Walk2 takes about 9 minutes.
 func TestLong_Walk2(t *testing.T) { walkFrom(t, 4) }
 
 // TestLong_Walk3 takes about 6 minutes.
 func TestLong_Walk3(t *testing.T) { walkFrom(t, 7) }
 
-// TestLong_Walk4 takes about 6 minutes.
+// TestLong_Walk4 takes about 9 minutes.
 func TestLong_Walk4(t *testing.T) { walkFrom(t, 10) }
 
-// TestLong_Walk5 takes about 6 minutes.
+// TestLong_Walk5 takes about 9 minutes.
 func TestLong_Walk5(t *testing.T) { walkFrom(t, 13) }
 
-// TestLong_Walk6 takes about 6 minutes.
+// TestLong_Walk6 takes about 9 minutes.
 func TestLong_Walk6(t *testing.T) { walkFrom(t, 16) }
 
 // TestLong_Walk7 takes about 6 minutes.
 func TestLong_Walk7(t *testing.T) { walkFrom(t, 19) }
 
-// TestLong_Walk8 takes about 6 minutes.
+// TestLong_Walk8 takes about 9 minutes.
 func TestLong_Walk8(t *testing.T) { walkFrom(t, 22) }
 
-// TestLong_Walk9 takes about 6 minutes.
+// TestLong_Walk9 takes about 9 minutes.
 func TestLong_Walk9(t *testing.T) { walkFrom(t, 25) }
 
-// TestLong_Walk10 takes about 6 minutes.
+// TestLong_Walk10 takes about 9 minutes.
 func TestLong_Walk10(t *testing.T) { walkFrom(t, 28) }
 
 // TestLong_RepeatedWork calls ordinary checkpoints final ones, which the walk must notice. It takes about 1 minute.

@@ -67,7 +67,7 @@ const containerSeed = "2"
 func TestWalk_Container(t *testing.T) {
 	t.Parallel()
 	cfg := prepared(t, "-seed", containerSeed).nth(0)
-	cfg.Script = []plan.Move{{Step: "replace-image"}, {Step: "lose-image"}, {Step: "login"}}
+	cfg.Script = []plan.Move{{Step: "replace-image", Seed: 1}, {Step: "lose-image"}, {Step: "login"}}
 	cfg.Settings.Hooks = true
 	out, err := walkSeed(t.Context(), cfg, t.Output())
 	if err != nil || out.Finding != nil {

@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"golang.org/x/sys/unix"
+
 	"fermata/experiments/walk/internal/image/content"
 	"fermata/internal/atomicfile"
 )
@@ -83,9 +85,12 @@ func (o *overlay) change() {
 	f, err := os.OpenFile(content.State(file), os.O_WRONLY, 0)
 	if err == nil {
 		_, err = f.WriteAt(o.data[:n*content.Sector], int64(at)*content.Sector)
+		if err == nil && o.below(4) > 0 { // without a flush, so that a power cut has writes to lose
+			err = unix.SyncFileRange(int(f.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE)
+		}
 		err = errors.Join(err, f.Close())
 	}
-	if !o.failed("file", first, err) && o.below(3) == 0 {
+	if !o.failed("file", first, err) && o.below(6) == 0 {
 		o.synced = !o.failed("ledger", 0, o.writeLedger())
 	}
 }
