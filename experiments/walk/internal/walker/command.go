@@ -69,6 +69,7 @@ type report struct {
 	Branches         []report
 	Existed          bool
 	Kept             []string `json:"kept_checkpoints"`
+	Warnings         []string
 	Final            bool
 	Guests           json.RawMessage // a list, or a number
 	Clusters         []drained

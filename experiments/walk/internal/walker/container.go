@@ -38,8 +38,9 @@ func (w *walker) containerKeys() string {
 	}
 	keys := fmt.Sprintf("container: {image: %s, args: [%s], disk: %dMiB}",
 		imageSource, strings.Join(devices, ", "), w.Settings.ChangesMiB)
-	if w.Settings.Hooks {
-		keys += fmt.Sprintf(", hooks: {before: [mkdir, -p, %s], freeze: true, after: [rm, -rf, %[1]s]}", quiesced)
+	if w.Settings.Hooks { // with "abort", no guest could be saved while a fault stops it, as in "campaign crashes"
+		keys += fmt.Sprintf(", hooks: {before: [mkdir, -p, %s], freeze: true, after: [rm, -rf, %[1]s], "+
+			"timeout: 30s, on_failure: continue}", quiesced)
 	}
 	return keys
 }

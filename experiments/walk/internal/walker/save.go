@@ -39,7 +39,19 @@ func (a *act) take(flags ...string) error {
 			Transient: rep.Level == api.LevelTransient, Labelled: rep.Label != "", Final: rep.Final,
 		})
 	})
-	return nil
+	return a.judgeHooks(rep)
+}
+
+// judgeHooks checks that the hooks of a checkpoint have succeeded, unless something has disturbed them.
+func (a *act) judgeHooks(rep report) error {
+	if !bytes.Contains(rep.Guests, []byte(`"hook_problem"`)) {
+		return nil
+	}
+	a.saw("checkpoints taken", "with failed hooks")
+	if a.shared || a.turn.injected || a.mayPass(&refusal{status: statusAborted}) {
+		return nil
+	}
+	return model.FailedStep.Found("the hooks of %s have failed: %v", rep.ID, rep.Warnings)
 }
 
 // final stops the cluster with a final checkpoint, and restarts it.
