@@ -15,7 +15,7 @@ import (
 	"fermata/experiments/deb"
 	"fermata/experiments/internal/containers"
 	"fermata/experiments/labrun"
-	"fermata/experiments/printed"
+	"fermata/protocol/api"
 )
 
 // containersScript runs in the directory of the site.
@@ -41,21 +41,26 @@ func (s *Site) OfferContainers(ctx context.Context, guestDir string) (cache stri
 
 var allowedPaths = regexp.MustCompile(`(?m)^allowed_paths:\n(?: +- .*\n)+`)
 
-// AllowOnly makes a directory the only one in allowed_paths, whereas a lab allows all. No job may be running. The caller
-// must call undo, even after an error.
+// AllowOnly makes a directory the only one in allowed_paths, whereas a lab allows all. No job may be running. The
+// caller must call undo, even after an error.
 //
 // The lab rewrites the settings of each agent that it starts. So it stands still meanwhile, and the agents are ours.
 func (s *Site) AllowOnly(ctx context.Context, dir string) (undo func() error, err error) {
 	var agents []*exec.Cmd
+	before, listErr := s.agents(ctx)
 	heal, err := s.Lab.Lose()
-	undo = func() (err error) {
+	undo = func() error {
+		ours, err := s.agents(ctx)
 		for _, agent := range agents {
 			err = errors.Join(err, labrun.Kill(agent.Process.Pid))
 			_ = agent.Wait() // it was killed
 		}
-		return errors.Join(err, heal())
+		if err := errors.Join(err, heal()); err != nil || len(agents) < len(Nodes) {
+			return err
+		}
+		return s.awaitOthers(ctx, ours)
 	}
-	if err != nil {
+	if err := errors.Join(listErr, err); err != nil {
 		return undo, err
 	}
 	for _, node := range Nodes {
@@ -65,10 +70,25 @@ func (s *Site) AllowOnly(ctx context.Context, dir string) (undo func() error, er
 		}
 		agents = append(agents, agent)
 	}
-	return undo, labrun.Poll(ctx, budget, "the new agents", func() (bool, error) {
-		var list printed.Nodes
-		lost := func(n printed.Node) bool { return !n.Alive }
-		return s.Fermata(ctx, &list, "node", "list") == nil && !slices.ContainsFunc(list.Nodes, lost), nil
+	return undo, s.awaitOthers(ctx, before)
+}
+
+// agents returns the incarnations of those that are alive.
+func (s *Site) agents(ctx context.Context) (all []string, _ error) {
+	list, err := labrun.Ask(ctx, s.Lab.Lab, api.OperatorClient.ListNodes, &api.ListNodesRequest{})
+	for _, n := range list.GetNodes() {
+		if n.GetAlive() {
+			all = append(all, n.GetIncarnation())
+		}
+	}
+	return all, err
+}
+
+// awaitOthers waits until each node has an agent that is not among some.
+func (s *Site) awaitOthers(ctx context.Context, old []string) error {
+	return labrun.Poll(ctx, budget, "the new agents", func() (bool, error) {
+		now, err := s.agents(ctx)
+		return len(slices.DeleteFunc(now, func(a string) bool { return slices.Contains(old, a) })) == len(Nodes), err
 	})
 }
 
