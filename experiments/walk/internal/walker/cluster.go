@@ -88,10 +88,11 @@ func (a *act) down() error {
 	return err
 }
 
-// reboot has to force it, unless the guests have logins. A disturbed shutdown might end after the move.
+// reboot has to force it, unless the guests have logins. A shutdown must not meet a fault or a checkpoint: a guest that
+// continues it later would answer, and then boot at a time that the model cannot know.
 func (a *act) reboot() error {
 	victim := a.pick(a.guests...)
-	if a.Settings.Container && !a.shared && !a.oneIn(3) {
+	if a.Settings.Container && !a.shared && !slices.Contains(a.turn.Ticking, a.cluster) && !a.oneIn(3) {
 		return a.shutDownAndBoot(victim)
 	}
 	return a.rebootWith(victim, "--force")

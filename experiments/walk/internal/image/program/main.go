@@ -50,11 +50,12 @@ func start(devices []string) (*program, error) {
 	}
 	w := &witness{}
 	w.stir()
-	p := &program{witness: w, fixed: newFixed(w, edition), overlay: newOverlay(w)}
-	var errs [3]error
+	p := &program{witness: w, fixed: newFixed(w, edition)}
+	var errs [4]error
 	p.code, errs[0] = newCode(w)
 	p.pages, errs[1] = newPages(w)
 	p.chain, errs[2] = newChain(w)
+	p.overlay, errs[3] = newOverlay(w)
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, err
 	}

@@ -26,11 +26,14 @@ type overlay struct {
 	*witness
 	marks  [sectors]uint64
 	synced bool // there is a ledger, so content.Doomed is deleted
-	data   []byte
+	data   []byte // aligned, for O_DIRECT
 }
 
-func newOverlay(w *witness) *overlay {
-	o := &overlay{witness: w, data: make([]byte, content.StateBytes)}
+func newOverlay(w *witness) (o *overlay, err error) {
+	o = &overlay{witness: w}
+	if o.data, err = mapMemory(content.StateBytes, 0); err != nil {
+		return nil, err
+	}
 	durable := make([]byte, 8*sectors)
 	if err := readWhole(ledger, durable); !errors.Is(err, fs.ErrNotExist) {
 		o.synced = !o.failed("ledger", 0, err)
@@ -41,7 +44,7 @@ func newOverlay(w *witness) *overlay {
 			return mark >= binary.LittleEndian.Uint64(durable[8*sector:])
 		})
 	}
-	return o
+	return o, nil
 }
 
 // read reads a file, each of whose sectors must be whole and have a mark that fits.
@@ -82,12 +85,13 @@ func (o *overlay) change() {
 		*mark = (*mark>>32+1)<<32 | o.draw()>>32
 		content.FillSector(o.data[i*content.Sector:], first+i, *mark)
 	}
-	f, err := os.OpenFile(content.State(file), os.O_WRONLY, 0)
+	flags := os.O_WRONLY
+	if o.below(2) == 0 { // it reaches the disk without a flush, so that a power cut has writes to lose
+		flags |= unix.O_DIRECT
+	}
+	f, err := os.OpenFile(content.State(file), flags, 0)
 	if err == nil {
 		_, err = f.WriteAt(o.data[:n*content.Sector], int64(at)*content.Sector)
-		if err == nil && o.below(4) > 0 { // without a flush, so that a power cut has writes to lose
-			err = unix.SyncFileRange(int(f.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE)
-		}
 		err = errors.Join(err, f.Close())
 	}
 	if !o.failed("file", first, err) && o.below(6) == 0 {
