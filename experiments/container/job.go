@@ -71,7 +71,8 @@ func newUser(ctx context.Context, lab *labrun.Lab, guestDir, image string, out i
 		_, err = containers.Provide(ctx, lab.Fermata, guestDir)
 	}
 	if err == nil {
-		_, err = deb.Output(ctx, site, "sh", "-ec", siteScript, "sh", guestDir, image, strconv.Itoa(nobody), launcher, solve)
+		_, err = deb.Output(ctx, site, "sh", "-ec", siteScript, "sh",
+			guestDir, image, strconv.Itoa(nobody), launcher, solve)
 	}
 	return &user{lab: lab, site: site, home: filepath.Join(site, "home"), out: out}, err
 }
@@ -84,7 +85,8 @@ func (u *user) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "nsenter", append(line, args...)...)
 	cmd.Dir, cmd.Err = u.home, errors.Join(cmd.Err, err)
 	cmd.Env = []string{
-		"PATH=/usr/bin:/bin", "HOME=" + u.home, "FERMATA_JOBS_DIR=" + filepath.Join(u.lab.Dir, "nodes", nodes[0], "jobs"),
+		"PATH=/usr/bin:/bin", "HOME=" + u.home,
+		"FERMATA_JOBS_DIR=" + filepath.Join(u.lab.Dir, "nodes", nodes[0], "jobs"),
 		"FERMATA_CONTAINER_CACHE=" + u.site + "/cache", "FERMATA_CONTAINER_KERNEL=" + u.site + "/boot/vmlinuz",
 	}
 	return cmd

@@ -138,7 +138,8 @@ func (t *trial) checkSolved(dir string) {
 	done := resultLine.FindStringSubmatch(string(written))
 	t.require(done != nil, "result.txt has %q: %v", written, err)
 	iterations, _ := strconv.Atoi(done[1]) // digits
-	native, err := guests.Native(t.ctx, t.guestDir, guests.MPI{Side: sifSide, Iterations: iterations, Every: sifEvery})
+	same := guests.MPI{Side: sifSide, Iterations: iterations, Every: sifEvery}
+	native, err := guests.Native(t.ctx, t.guestDir, same)
 	t.must(err)
 	t.require(done[2] == native, "the job's checksum is %s, but the native one is %s", done[2], native)
 }

@@ -29,7 +29,8 @@ type MPI struct {
 
 // OpenMPI has the client of OpenSSH, because Debian's package depends on it.
 func OpenMPI() MPI {
-	return MPI{"mpi", "openmpi-bin", "libopenmpi-dev", "usr/lib/x86_64-linux-gnu/openmpi/include", "libmpi.so.40", "openmpi"}
+	const include = "usr/lib/x86_64-linux-gnu/openmpi/include"
+	return MPI{"mpi", "openmpi-bin", "libopenmpi-dev", include, "libmpi.so.40", "openmpi"}
 }
 
 // MPICH has nothing of OpenSSH.
@@ -127,7 +128,7 @@ func (m MPI) build(ctx context.Context, path, cache string) (err error) {
 	if err != nil {
 		return err
 	}
-	return Write(ctx, path, mpiConfig, filepath.Join(work, "base"), filepath.Join(work, "mpi"), filepath.Join(work, "own"))
+	return Write(ctx, path, mpiConfig, work+"/base", work+"/mpi", work+"/own")
 }
 
 func unpack(ctx context.Context, cache, to string, packages []string) error {
