@@ -1,6 +1,7 @@
 package trials
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -50,7 +51,7 @@ func (r *rig) tree(files map[string]string) string {
 	return dir
 }
 
-// writeImage writes the image "image" of a user other than root, with /app/sleep, /app/data, and no shell.
+// writeImage writes the image "image" of a user other than root, with a few programs and files, and no shell.
 func (r *rig) writeImage(data string) string {
 	r.Helper()
 	path := filepath.Join(r.Dir, "image")
@@ -58,7 +59,8 @@ func (r *rig) writeImage(data string) string {
 		Entrypoint: []string{"./sleep"}, Cmd: []string{"4711"}, Env: []string{"ORIGIN=image", "KEPT=image"},
 		User: "app", WorkingDir: "/app",
 	}, r.tree(map[string]string{
-		"app/sleep": "busybox", "etc/passwd": "app:x:1234:99::/nonexistent:/bin/false\n", "etc/group": "more:x:7:app\n",
+		"app/sleep": "busybox", "usr/bin/sort": "#!/bin/sh\necho own sort", "app/inputs/old": "",
+		"etc/passwd": "app:x:1234:99::/nonexistent:/bin/false\n", "etc/group": "more:x:7:app\n",
 	}), r.tree(map[string]string{"app/data": data})))
 	return path
 }
@@ -83,8 +85,8 @@ func TestContainer_IsAnOrdinaryGuest(t *testing.T) {
 	const g1, runs = "trial/g1", `for p in $(pidof sleep); do tr '\0' ' ' </proc/$p/cmdline; readlink /proc/$p/cwd; done`
 
 	r.part("surroundings", func(r *rig) {
-		r.wantOf(g1, `id -u; id -G; pwd; echo $ORIGIN $KEPT; cat /boots; touch ~/own && [ ! -e /bin ]`, 0,
-			`^1234\n99 7\n/app\nfile image\n0\n$`)
+		r.wantOf(g1, `id -u; id -G; pwd; echo $ORIGIN $KEPT; cat /boots; touch ~/own; sort`, 0,
+			`^1234\n99 7\n/app\nfile image\n0\nown sort\n$`)
 		r.wantOf(g1, runs, 0, `^\./sleep 4711 /app\n$`)
 		r.wantOf(g1, `echo piped | ssh -x -o BatchMode=yes g2 'cat; hostname; id -u; exit 3'`, 3, `^piped\ng2\n1234\n$`)
 		r.wantOf("root@"+g1, "id -u", 0, `^0\n$`)
@@ -105,16 +107,17 @@ func TestContainer_IsAnOrdinaryGuest(t *testing.T) {
 		r.wantOf("root@"+g1, "date -s 2001-01-01", 0, "")
 		r.checkpoint("--audit")
 		r.wantOf(g1, "cat /tmp/before; ls /tmp/after; echo thawed >/tmp/later", 0, `^1234\n/tmp/after\n$`)
+		r.refused(fault.Invalid, []string{"is a container"}, "image", "save", "copy", r.checkpointIDs()[0]+"/g1")
 		r.must(nil, "cluster", "stop", r.cluster)
 		r.writeImage("new")
 		r.must(nil, "restart", r.cluster, "--step-clock")
 		r.wantOf(g1, "cat data; [ ! -e /tmp/later -a $(date +%Y) -gt 2001 ] && "+runs, 0, `^old\./sleep 4711`)
-		r.must(nil, "reboot", "root@trial/g2")
+		r.must(nil, "reboot", "trial/g2")
 		r.wantOf("trial/g2", "cat data /tmp/local /boots", 0, `^oldcopied0\n0\n$`)
 	})
 	r.part("the program's end", func(r *rig) {
-		_ = r.Command(r.Context(), r.Output(), nil, "exec", g1, "--", "killall -ABRT sleep") // the guest may end first
-		r.awaitOnConsole("g1", "fermata-init: ./sleep has ended with status 134 (aborted)")
+		_ = r.Command(r.Context(), r.Output(), nil, "exec", "root@"+g1, "--", "kill -USR1 1") // the guest may end first
+		r.awaitOnConsole("g1", "fermata-init: ./sleep has ended with status 138 (user defined signal 1)")
 		r.until("the guest has failed", func() bool {
 			c, err := r.Cluster(r.Context(), r.cluster)
 			return err == nil && strings.Contains(c.GetGuests()[0].GetReason(), "panicked")
@@ -131,6 +134,8 @@ func TestContainer_FirstCampaignOfTheManual(t *testing.T) {
 	r.check(err)
 	written := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindSubmatch(page)[1]
 	file := r.writeForAll("first.yaml", []byte(strings.Replace(string(written), "memory:", "accel: tcg\n      memory:", 1)))
+	r.must(nil, "campaign", "check", r.writeForAll("disk.yaml",
+		bytes.Replace(written, []byte("kind: pause,"), []byte("kind: disk-stall, disk: changes,"), 1)))
 	build := func(version string) {
 		r.check(containers.Write(r.Context(), filepath.Join(r.Dir, "image"), v1.Config{},
 			r.tree(map[string]string{"bin/sh": "busybox", "version": version})))

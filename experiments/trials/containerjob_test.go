@@ -1,6 +1,7 @@
 package trials
 
 import (
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"fermata/experiments/internal/containers"
+	"fermata/protocol/fault"
 	"fermata/protocol/mustrun"
 )
 
@@ -101,11 +103,13 @@ func (j containerJobs) readable(path string) string {
 func TestContainer_JobKeepsItsImage(t *testing.T) {
 	j := newContainerJobs(t)
 	image := j.readable(j.writeImage("old"))
-	j.check(os.WriteFile(filepath.Join(j.home, "solve"), []byte("#!/app/sleep\n"), 0o755))
-	const script = `echo "begun in $PWD with $0 and $(pidof sleep)"; [ -x "$0" ] || exit
+	const script = `echo "begun in $PWD with $1 and $(pidof sleep)"
 until [ -e /tmp/go-on ]; do sleep 0.2; done; cat data >result; tail /dev/zero; exit 0`
-	args := []string{"--key", "k", "--memory", "160MiB", "--container", image, "--", "sh", "-c", script, "./solve"}
-	j.pauseAt("begun in", args, `^begun in /app with \./solve and $`)
+	j.check(errors.Join(os.WriteFile(j.home+"/solve.sh", []byte(script), 0o644), os.Mkdir(j.home+"/inputs", 0o755)))
+	args := []string{"--key", "k", "--memory", "160MiB", "--container", image, "--in", "inputs", "--", "sh", "solve.sh", "a"}
+	j.pauseAt("begun in", args, `^begun in /app with a and $`, "files of their own in inputs")
+	j.want(fault.Mismatch.ExitCode(), "only one has a COMMAND", args[:6]...)
+	j.pauseAt("restarted", append([]string{"--disk-size", "1GiB"}, args...), "changes to the containers have no effect")
 	j.readable(j.writeImage("new"))
 	j.pauseAt("restarted", args, "changes to the image have no effect")
 
@@ -117,7 +121,7 @@ until [ -e /tmp/go-on ]; do sleep 0.2; done; cat data >result; tail /dev/zero; e
 	if got, err := os.ReadFile(filepath.Join(j.home, "result")); string(got) != "old" {
 		t.Errorf("the result is %q, %v", got, err)
 	}
-	if left, err := os.ReadDir(j.home); len(left) != 2 {
+	if left, err := os.ReadDir(j.home); len(left) != 3 {
 		t.Errorf("the job has left %v, %v", left, err)
 	}
 }
@@ -133,6 +137,9 @@ func TestContainer_JobEndsWithItsEntryPoint(t *testing.T) {
 	}
 	build()
 	j.want(2, "no entry point", args...)
+	if left, err := os.ReadDir(j.home); len(left) > 0 || err != nil { // it would decide the size of the next job
+		t.Errorf("the job has left %v, %v", left, err)
+	}
 	build("/sh", "-c", "cat; echo failing; exit 3")
 	j.want(3, "^failing$", args...)
 	// Without a checkpoint, the earlier image must not run in place of one that is missing.
@@ -140,4 +147,17 @@ func TestContainer_JobEndsWithItsEntryPoint(t *testing.T) {
 	j.want(3, "there is no checkpoint to continue.*no such file", args...)
 	build("/sh", "-c", "echo mended")
 	j.want(0, "^mended$", args...)
+}
+
+// TestContainer_JobRunsTheImagesProgram has a SIF without a shell, whose program has the name of one of BusyBox's.
+func TestContainer_JobRunsTheImagesProgram(t *testing.T) {
+	mustrun.Need(t, mustrun.Containers)
+	j := newContainerJobs(t)
+	image := filepath.Join(j.Dir, "image.sif")
+	j.check(containers.WriteSIF(j.Context(), image, j.tree(map[string]string{
+		"opt/sort":                             "#!/bin/sh\necho \"own sort of $ORIGIN\"; kill -TERM $$",
+		".singularity.d/env/90-environment.sh": "export ORIGIN=sif PATH=/opt; conda activate",
+	})))
+	_, _, end := j.begin("--memory", "128MiB", "--container", j.readable(image), "--", "sort")
+	end(143, "^own sort of sif$", "fermata-init: .*conda: not found")
 }

@@ -243,10 +243,11 @@ func (a *attempt) bringUp(ctx context.Context) error {
 	}
 	a.cluster = result.GetCluster().GetName()
 	a.Notice("started %s in %s", a.cluster, took)
-	if a.Requeued && result.GetCluster().GetSchedule().GetLastUnixNs() == 0 {
+	booted := result.GetCluster().GetSchedule().GetLastUnixNs() == 0 // or else the answer of a restart was lost
+	if a.Requeued && booted {
 		a.Notice("no earlier attempt of this job has left a checkpoint, so the guests have booted afresh")
 	}
-	return a.began(false)
+	return a.began(!booted)
 }
 
 // began returns an error that does not pass, because another attempt would fare no better.

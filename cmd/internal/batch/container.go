@@ -3,11 +3,14 @@ package batch
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -30,8 +33,8 @@ with 1 GiB and one processor. It can write 32 GiB, or --disk-size.
 
 Without a COMMAND, each guest runs the entry point. The job then succeeds if all
 of them do, and copies no results. A COMMAND runs in the image's working
-directory, if it has one. Programs that its arguments name as ./FILE are copied,
-too.`
+directory, if it has one. Files below the current directory that its arguments
+name are copied, too.`
 
 // containerFlags describe the guests of a job without a specification.
 type containerFlags struct{ upspec.Job }
@@ -55,10 +58,12 @@ func (*containerFlags) check(c *cobra.Command) error {
 // booted is what a job has made of its containers. The attempt that boots them leaves it as a note, so that later ones
 // need neither the image's source nor the kernel.
 type booted struct {
-	Job      string `json:"job"`
-	Written  string `json:"written"`  // the specification with its containers
-	Resolved string `json:"resolved"` // and without
-	Dir      string `json:"dir"`      // see container.Resolved
+	Job      string   `json:"job"` // the last that has run them
+	Use      plan.Use `json:"use"`
+	Settings string   `json:"settings"` // of the containers
+	Written  string   `json:"written"`  // the specification with its containers
+	Resolved string   `json:"resolved"` // and without
+	Dir      string   `json:"dir"`      // see container.Resolved
 }
 
 func (r *runner) bootedFile() string { return filepath.Join(r.stateDir(), "containers.json") }
@@ -87,7 +92,17 @@ func (b booted) whole() bool {
 	for _, g := range s.Guests {
 		paths = append(paths, g.Kernel, g.Initrd)
 	}
-	return !slices.ContainsFunc(paths, func(path string) bool { _, err := os.Stat(path); return path != "" && err != nil })
+	return !slices.ContainsFunc(paths, func(file string) bool { _, err := os.Stat(file); return file != "" && err != nil })
+}
+
+func settingsOf(s *spec.Spec) string {
+	sum := sha256.New()
+	for _, g := range s.Guests {
+		if c := g.Container; c != nil { // images has the content of its source
+			_, _ = fmt.Fprintf(sum, "%q %q %q %q %q %d %q\n", c.Command, c.Args, c.Env, c.User, c.Dir, c.DiskBytes, *g.CloudInit)
+		}
+	}
+	return fmt.Sprintf("%x", sum.Sum(nil))
 }
 
 // containers is what an attempt knows about those of its job.
@@ -106,11 +121,11 @@ func (r *runner) resolve(ctx context.Context, s *spec.Spec) (*containers, error)
 	if r.script.Command != nil {
 		use = plan.Host
 	}
-	c := &containers{now: booted{Job: r.id, Written: fmt.Sprintf("# %s\n%s", use, written)}}
+	c := &containers{now: booted{Job: r.id, Use: use, Settings: settingsOf(s), Written: string(written)}}
 	if note, err := os.ReadFile(r.bootedFile()); err != nil || r.request.Fresh || json.Unmarshal(note, &c.before) != nil {
 		c.before = booted{}
 	}
-	known := c.before.Written == c.now.Written
+	known := c.before.Written == c.now.Written && c.before.Use == use
 	if known && r.requeued && c.before.Job == r.id && c.before.whole() {
 		c.now = c.before
 		return c, nil
@@ -145,39 +160,54 @@ func (l initLines) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// adaptTo makes a script run where the image's own program would, with the programs that its arguments name.
+// adaptTo makes a script run where the image's own program would. The files that it names are the user's, if there are
+// any, and else the image's.
 func (s *script) adaptTo(c *containers) {
-	if c.now.Dir != "" && !s.dirGiven {
-		s.WorkDir = c.now.Dir
+	if dir := c.now.Dir; dir != "" && !s.dirGiven {
+		s.WorkDir = dir
+		_, err := os.Lstat(s.Command[0])
+		if errors.Is(err, fs.ErrNotExist) && strings.Contains(s.Command[0], "/") && filepath.IsLocal(s.Command[0]) {
+			s.Command = append([]string{path.Join(dir, s.Command[0])}, s.Command[1:]...)
+		}
 	}
 	for _, word := range s.Command[1:] {
-		info, err := os.Stat(word)
-		if strings.HasPrefix(word, "./") && filepath.IsLocal(word) && err == nil && info.Mode().IsRegular() &&
-			info.Mode()&0o111 != 0 {
+		copied := slices.ContainsFunc(s.In, func(input string) bool {
+			below, err := filepath.Rel(input, word)
+			return err == nil && filepath.IsLocal(below)
+		})
+		if info, err := os.Stat(word); err == nil && info.Mode().IsRegular() && filepath.IsLocal(word) && !copied {
 			s.In = append(s.In, word)
 		}
 	}
 }
 
-// began is called when the guests run. It fails if they have booted an image that may be outdated.
+// began is called when the guests run. It fails if they are not what the job needs.
 func (r *runner) began(c *containers, restarted bool) error {
+	const anew = "to begin anew, submit a job with --fresh"
+	note := c.before
 	switch {
-	case restarted && c.unread != nil:
-		r.env.Notice("the guests continue with the image of their checkpoint, so this does no harm: %v", c.unread)
-	case restarted && c.before.Resolved != "" && !slices.Equal(c.before.images(), c.now.images()):
-		r.env.Notice("the guests continue from a checkpoint, so the changes to the image have no effect; " +
-			"to begin anew, submit a job with --fresh")
-	case restarted:
-	case c.unread != nil:
+	case !restarted && c.unread != nil:
 		return fault.Wrap(fault.ClassOf(c.unread), c.unread, "there is no checkpoint to continue")
-	default:
-		note, err := json.Marshal(c.now)
-		if err == nil {
-			err = errors.Join(os.MkdirAll(r.stateDir(), 0o700), atomicfile.Write(r.bootedFile(), note, atomicfile.Options{}))
-		}
-		if err != nil {
-			r.env.Notice("cannot note the image, so later attempts will read it again: %v", err)
-		}
+	case !restarted:
+		note = c.now
+	case note.Resolved == "":
+		return nil
+	case note.Use != c.now.Use:
+		return fault.WithHint(fault.New(fault.Mismatch, "of this job and the one of its checkpoint, only one has a COMMAND"), anew)
+	case c.unread != nil:
+		r.env.Notice("the guests continue with the image of their checkpoint, so this does no harm: %v", c.unread)
+	case !slices.Equal(note.images(), c.now.images()):
+		r.env.Notice("the guests continue from a checkpoint, so the changes to the image have no effect; %s", anew)
+	case note.Settings != c.now.Settings:
+		r.env.Notice("the guests continue from a checkpoint, so the changes to the containers have no effect; %s", anew)
+	}
+	note.Job = r.id
+	data, err := json.Marshal(note)
+	if err == nil {
+		err = errors.Join(os.MkdirAll(r.stateDir(), 0o700), atomicfile.Write(r.bootedFile(), data, atomicfile.Options{}))
+	}
+	if err != nil {
+		r.env.Notice("cannot note the image, so later attempts will read it again: %v", err)
 	}
 	return nil
 }

@@ -67,6 +67,7 @@ type runner struct {
 	margin, patience time.Duration
 	script           script
 	allocation       spec.Allocation
+	sized            bool        // this attempt is the first that has noted its allocation
 	containers       *containers // nil: the job has none
 
 	id          string
@@ -137,6 +138,7 @@ func (r *runner) run(ctx context.Context) error {
 		return err
 	}
 	if err := r.prepare(ctx); err != nil {
+		r.forgetSize()
 		return err
 	}
 	result, err := r.lead(ctx, remote.JobsDir(r.env.Getenv))

@@ -3,6 +3,7 @@ package batch
 import (
 	"encoding/json"
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -21,8 +22,12 @@ func (r *runner) firstAllocation() spec.Allocation {
 	var first spec.Allocation
 	data, err := os.ReadFile(r.allocationFile())
 	if err == nil && !r.request.Fresh && json.Unmarshal(data, &first) == nil {
+		if first != r.allocation {
+			r.env.Notice("the guests keep the size and number of their first attempt; to begin anew, submit a job with --fresh")
+		}
 		return first
 	}
+	r.sized = errors.Is(err, fs.ErrNotExist)
 	data, err = json.Marshal(r.allocation)
 	if err == nil {
 		err = errors.Join(os.MkdirAll(r.stateDir(), 0o700), os.WriteFile(r.allocationFile(), data, 0o600))
@@ -31,6 +36,13 @@ func (r *runner) firstAllocation() spec.Allocation {
 		r.env.Notice("cannot note the size of the guests, so later attempts need an equal allocation: %v", err)
 	}
 	return r.allocation
+}
+
+// forgetSize removes the note of firstAllocation if this attempt has made it, but will boot no guests.
+func (r *runner) forgetSize() {
+	if r.sized {
+		_, _ = os.Remove(r.allocationFile()), os.Remove(r.stateDir()) // the directory only if it is empty
+	}
 }
 
 // forgetState removes the notes of a job that has ended. If it has failed, another job with its key may continue from

@@ -192,7 +192,7 @@ func (r *run) begin(ctx context.Context, first Shell) error {
 	command, _ := r.inGuest()
 	args := slices.Concat(
 		[]string{r.WorkDir, r.started.String(), superviseScript, "FERMATA_NTASKS=" + strconv.Itoa(ranks)}, r.Env,
-		[]string{"sh", "-c", `exec "$@"`, "sh"}, // env would take a command with = in its name for a variable
+		[]string{"sh", "-c", execScript, "sh"}, // env would take a command with = in its name for a variable
 		command)
 	if _, err := ask(ctx, first, "start the script", hosts.String(), startScript, args...); err != nil {
 		return err

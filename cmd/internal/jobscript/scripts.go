@@ -1,6 +1,9 @@
 package jobscript
 
-import "fermata/cmd/internal/results"
+import (
+	"fermata/cmd/internal/container/plan"
+	"fermata/cmd/internal/results"
+)
 
 // The scripts need what package shell names, and setsid. Another release may continue a job that this one has begun,
 // so the files in $state are a format. These are symbolic links:
@@ -69,6 +72,14 @@ until [ -L "$state/begun" ]; do
 	[ $((waited += 1)) -le 600 ] || { cat "$state/trouble" >&2; exit 1; }
 	sleep 0.1
 done`
+
+// execScript becomes the command.
+const execScript = `[ ! -e ` + plan.Init + ` ] || exec ` + plan.Init + ` ` + plan.ExecArgument + ` "$@"; exec "$@"`
+
+// presentScript prints those of the directories on its input that $1 has already, with something in them.
+const presentScript = `cd -- "$1" && xargs -0 -r sh -c 'for dir; do
+	[ ! -d "$dir" ] || [ -z "$(find "./$dir/." ! -name . | head -n 1)" ] || printf "%s\0" "$dir"
+done' sh`
 
 // keepFunction copies its input to the file $1. cat would drop what it has read when the disk is full. So each piece
 // goes through a buffer in memory, which has its pages from the beginning, and no name. The position in the buffer

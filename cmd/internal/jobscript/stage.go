@@ -16,6 +16,7 @@ import (
 
 	"fermata/cmd/internal/access"
 	"fermata/cmd/internal/results"
+	"fermata/cmd/internal/shell"
 	"fermata/protocol/fault"
 )
 
@@ -169,6 +170,27 @@ func (r *run) noteHost(ctx context.Context, first Shell) error {
 	if other != "" {
 		r.Notice("copying the inputs over those of an interrupted attempt; any that you have removed stay in the guests; %s",
 			beginAnew)
+	} else if err == nil {
+		err = r.warnOfMixing(ctx, first)
+	}
+	return err
+}
+
+// warnOfMixing names the directories among the inputs that the guest's image has, too.
+func (r *run) warnOfMixing(ctx context.Context, first Shell) error {
+	var dirs []string
+	for _, name := range r.inputs() {
+		if info, err := os.Stat(r.onHost(name)); err == nil && info.IsDir() {
+			dirs = append(dirs, r.placeOf(name))
+		}
+	}
+	if len(dirs) == 0 {
+		return nil
+	}
+	present, err := ask(ctx, first, "look for the inputs", shell.List(dirs...), presentScript, r.WorkDir)
+	if present != "" {
+		r.Notice("the guests have files of their own in %s, which stay beside the inputs; --dir names another directory",
+			results.Names(strings.Split(strings.TrimSuffix(present, "\x00"), "\x00")))
 	}
 	return err
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"fermata/cmd/internal/access"
+	"fermata/cmd/internal/container/plan"
 	"fermata/cmd/internal/shell"
 	"fermata/coordinator/spec"
 	"fermata/protocol/api"
@@ -33,6 +34,7 @@ const (
 
 	bootIDScript = `cat /proc/sys/kernel/random/boot_id`
 	rebootScript = `PATH=$PATH:/usr/sbin:/sbin
+[ ! -e ` + plan.Init + ` ] || exec ` + plan.Commands + `/ssh root@localhost ` + plan.Commands + `/reboot
 [ "$(id -u)" = 0 ] || exec sudo -n reboot
 exec reboot`
 

@@ -39,7 +39,7 @@ func NoteGuest(ctx context.Context, in shell.Runner, g Guest, shared bool) (dang
 	args := []string{g.WorkDir, g.Listing, strconv.FormatBool(shared)}
 	answer, err := shell.Script{What: "list the inputs", Body: noteScript, Args: args}.Ask(ctx, in)
 	for _, name := range split(answer) {
-		if name = path.Clean(name); name != Marker {
+		if name = path.Clean(name); name != Marker && path.Base(path.Dir(name)) != path.Dir(g.Listing) {
 			dangling = append(dangling, name)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"fermata/cmd/internal/container/plan"
 	"fermata/coordinator/spec"
 	"fermata/imageio/extent"
 	"fermata/imageio/manifest"
@@ -101,6 +102,11 @@ func (o *opener) find(m *manifest.Manifest) (err error) {
 		return err
 	}
 	lacks := "guest " + o.Guest + " has no disk"
+	if o.Disk == "" && len(g.Disks) > 1 && g.Disks[1].Name == spec.ChangesDisk && g.CloudInit != nil &&
+		g.CloudInit.User == plan.Login {
+		return fault.WithHint(fault.New(fault.Invalid, "guest %s is a container, so none of its disks has all its files", o.Guest),
+			"copy them with fermata cp, or name a disk with --disk")
+	}
 	if g.Adopt == "" {
 		if i := slices.IndexFunc(g.Disks, func(d spec.Disk) bool { return !d.ReadOnly }); o.Disk == "" && i >= 0 {
 			o.Disk = g.Disks[i].Name

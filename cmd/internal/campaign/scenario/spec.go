@@ -123,6 +123,9 @@ func (f *File) checkSpec(r *reader, s *spec.Spec) {
 		if s.HasLogin(g) {
 			logins = append(logins, g.Name)
 		}
+		if g.Container != nil {
+			disks = append(disks, spec.ImageDisk, spec.ChangesDisk)
+		}
 		for _, d := range g.Disks {
 			disks = append(disks, d.Name)
 		}

@@ -36,7 +36,6 @@ func (c Content) Build(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	const busybox = plan.Dir + "/busybox"
 	var entries []cpio.Entry
 	add := func(name string, mode fs.FileMode, data []byte) {
 		entries = append(entries, cpio.Entry{Name: name[1:], Mode: mode, Data: data})
@@ -47,14 +46,14 @@ func (c Content) Build(ctx context.Context) ([]byte, error) {
 	}
 	entries = append(entries, cpio.Entry{Name: "dev/console", Mode: fs.ModeCharDevice | 0o600, Device: [2]uint32{5, 1}})
 	add(plan.Init, 0o755, c.Init)
-	add(busybox, 0o755, c.BusyBox)
+	add(plan.BusyBox, 0o755, c.BusyBox)
 	add(plan.EmptyDisk, 0o600, empty)
 	link("/init", plan.Init)
-	link(plan.Commands+"/ssh", plan.Init)
-	link(plan.Commands+"/reboot", busybox) // those of systemd would look for it in vain
-	link(plan.Commands+"/poweroff", busybox)
+	for _, name := range []string{"ssh", "reboot", "poweroff"} {
+		link(path.Join(plan.Commands, name), plan.Init)
+	}
 	for _, name := range c.Applets {
-		link(path.Join(plan.Tools, path.Base(name)), busybox)
+		link(path.Join(plan.Tools, path.Base(name)), plan.BusyBox)
 	}
 	addModules := func(modules []kernel.Module) (names []string) {
 		for _, m := range modules {

@@ -22,21 +22,28 @@ import (
 // notSetUp is the status of a guest whose program could not be reached, as with "docker run".
 const notSetUp = 125
 
+// The signals that shut the guest down are those of systemd: SIGRTMIN+4 and SIGRTMIN+5 (systemd(1), Signals).
+const PowerOff, Reboot = unix.Signal(38), unix.Signal(39)
+
 // guest is the state of the init.
 type guest struct {
 	plan.Plan
 	table   *process.Table
 	changes *os.File // the root of the writable disk, which no path leads to any more
 	users   users
+	// forProgram has the signals that are passed on, because in other containers the program is the first process.
+	forProgram chan os.Signal
 }
 
 // Main never returns.
 func Main() {
-	// Any signal without a handler would end a Go program, and with it the guest.
-	signal.Notify(make(chan os.Signal, 1), unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGABRT, unix.SIGPIPE)
+	g := &guest{table: process.NewTable(), forProgram: make(chan os.Signal, 8)}
+	// Most signals without a handler would end a Go program, and with it the guest.
+	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE)
+	signal.Notify(g.forProgram, unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGABRT, unix.SIGTERM, unix.SIGUSR1,
+		unix.SIGUSR2)
 	requests := make(chan os.Signal, 1)
-	signal.Notify(requests, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2) // those of BusyBox's reboot, halt and poweroff
-	g := &guest{table: process.NewTable()}
+	signal.Notify(requests, PowerOff, Reboot)
 	ended := make(chan int, 1)
 	go func() {
 		if status, over := g.run(); over {
@@ -47,7 +54,7 @@ func Main() {
 	case status := <-ended:
 		g.end(status)
 	case s := <-requests:
-		g.shutDown(s == unix.SIGTERM)
+		g.shutDown(s == Reboot)
 	}
 }
 
@@ -77,9 +84,16 @@ func (g *guest) run() (status int, over bool) {
 	if program == nil {
 		return 0, false
 	}
-	ending := program.Wait()
-	say("%s %s", g.Command[0], ending)
-	return ending.Status, ending.Status != 0 || g.Use != plan.Host
+	for {
+		select {
+		case s := <-g.forProgram:
+			_ = unix.Kill(program.PID, s.(unix.Signal)) // it may just have ended
+		case <-program.Done():
+			ending := program.Wait()
+			say("%s %s", g.Command[0], ending)
+			return ending.Status, ending.Status != 0 || g.Use != plan.Host
+		}
+	}
 }
 
 func (g *guest) setUp() error {

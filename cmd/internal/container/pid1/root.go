@@ -145,6 +145,7 @@ func mountSystem() error {
 		},
 		func() error { return mount("shm", "/dev/shm", "tmpfs", plain, "mode=1777") },
 		func() error { return errors.Join(os.Symlink("/proc/self/fd", "/dev/fd"), makeTemporary()) },
+		provideShell,
 	); err != nil {
 		return err
 	}
@@ -166,6 +167,14 @@ func makeTemporary() error {
 		return err
 	}
 	return os.Chmod("/tmp", fs.ModeSticky|0o777)
+}
+
+// provideShell lets scripts run in an image without a shell. The entry point of a SIF is always one.
+func provideShell() error {
+	if _, err := os.Lstat("/bin/sh"); errors.Is(err, fs.ErrNotExist) && os.MkdirAll("/bin", 0o755) == nil {
+		return os.Symlink(plan.Tools+"/sh", "/bin/sh")
+	}
+	return nil
 }
 
 // writableDisks opens each file system of a disk that is mounted for writing. The last is that of changes, because the

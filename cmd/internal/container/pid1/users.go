@@ -118,25 +118,25 @@ func (g *guest) apptainerEnv(id process.Identity) (env []string, err error) {
 	if !process.IsProgram(shell) {
 		shell = plan.Tools + "/sh"
 	}
-	fd, err := unix.MemfdCreate("environment", unix.MFD_CLOEXEC)
-	if err != nil {
-		return nil, err
+	var files [3]*os.File
+	for i := range files {
+		fd, err := unix.MemfdCreate("stream", unix.MFD_CLOEXEC)
+		if err != nil {
+			return nil, err
+		}
+		files[i] = os.NewFile(uintptr(fd), "stream")
+		defer func() { _ = files[i].Close() }() // it is in memory
 	}
-	out := os.NewFile(uintptr(fd), "environment")
-	defer func() { _ = out.Close() }() // it is in memory
-	null, err := os.Open(os.DevNull)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = null.Close() }() // only read
-	p, err := g.table.Start(process.Command{
-		Args: []string{shell, "-c", apptainerScript}, As: id, Files: [3]*os.File{null, out, os.Stderr},
-	})
+	p, err := g.table.Start(process.Command{Args: []string{shell, "-c", apptainerScript}, As: id, Files: files})
 	if err != nil {
 		return nil, err
 	}
 	ending := p.Wait()
-	all, err := io.ReadAll(io.NewSectionReader(out, 0, 1<<30))
+	all, err := io.ReadAll(io.NewSectionReader(files[1], 0, 1<<30))
+	said, _ := io.ReadAll(io.NewSectionReader(files[2], 0, 64<<10)) // as far as it goes
+	for line := range strings.Lines(string(said)) {                 // a job shows only our lines of the console
+		say("%s", strings.TrimSpace(line))
+	}
 	if ending.Status != 0 || len(all) == 0 {
 		return nil, fmt.Errorf("a script in /.singularity.d/env %s", ending)
 	}

@@ -6,6 +6,7 @@ package plan
 const (
 	Dir      = "/.fermata"
 	Init     = Dir + "/init"
+	BusyBox  = Dir + "/busybox"
 	File     = Dir + "/plan.json"
 	Modules  = Dir + "/modules"
 	Commands = Dir + "/bin"   // precede those of the image
@@ -18,6 +19,10 @@ const (
 	// BlockBytes is the size of these blocks.
 	BlockBytes = 4096
 )
+
+// ExecArgument makes the init's program become the one that its further arguments name. A shell may be BusyBox, which
+// would not look that up in PATH.
+const ExecArgument = "exec"
 
 // Login is the name by which a login asks for the image's user, who may have none.
 const Login = "container"

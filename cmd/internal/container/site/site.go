@@ -123,7 +123,7 @@ func firstProgram(paths ...string) string {
 }
 
 // applets are those that our scripts use in guests.
-const applets = `sh cat chmod date dd df env find grep head id ln mkdir mkfifo mktemp mv poweroff readlink reboot rm setsid
+const applets = `sh cat chmod date dd df env find grep head id ln mkdir mkfifo mktemp mv readlink rm setsid
 	sha256sum sleep stat sync tail xargs`
 
 func readBusyBox(ctx context.Context, path string) (content []byte, has []string, _ error) {

@@ -93,7 +93,7 @@ type Process struct {
 
 // Start starts a program. The caller still has to close the files.
 func (t *Table) Start(c Command) (*Process, error) {
-	path, err := c.As.find(c.Args[0])
+	path, err := c.As.Find(c.Args[0])
 	if err != nil {
 		return nil, err
 	}
@@ -136,7 +136,8 @@ func (id Identity) abs(path string) string {
 	return filepath.Join(cmp.Or(id.Dir, "/"), path)
 }
 
-func (id Identity) find(name string) (string, error) {
+// Find looks a program up in PATH, unless its name has a slash.
+func (id Identity) Find(name string) (string, error) {
 	if strings.Contains(name, "/") {
 		return name, nil
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 
 	"fermata/cmd/internal/container/pid1/process"
 	"fermata/cmd/internal/container/plan"
+	"fermata/protocol/text"
 )
 
 // session is one channel for a command. Its fields belong to the goroutine that calls serve.
@@ -55,7 +57,8 @@ func (s *session) take(request *ssh.Request) (args []string, ok bool) {
 	case request.Type == "shell" && idle:
 		return []string{firstOf("/bin/bash", "/bin/sh")}, true
 	case request.Type == "exec" && idle && hasText:
-		return []string{firstOf("/bin/sh"), "-c", payload.Text}, true
+		shell := firstOf("/bin/sh")
+		return []string{shell, "-c", aliases(shell, s.as) + payload.Text}, true
 	case request.Type == "subsystem" && idle && payload.Text == "sftp":
 		return []string{"/proc/self/exe", FilesArgument}, true
 	case request.Type == "signal" && !idle && unix.SignalNum("SIG"+payload.Text) != 0:
@@ -79,6 +82,21 @@ func firstOf(shells ...string) string {
 		}
 	}
 	return plan.Tools + "/sh"
+}
+
+// aliases returns a line that makes our BusyBox run the image's programs. It would prefer its own of the same name,
+// whatever PATH says (FEATURE_SH_STANDALONE).
+func aliases(shell string, id process.Identity) (line string) {
+	if own, err := filepath.EvalSymlinks(shell); err != nil || own != plan.BusyBox {
+		return ""
+	}
+	applets, _ := os.ReadDir(plan.Tools) // they are in memory
+	for _, a := range applets {
+		if path, err := id.Find(a.Name()); err == nil && filepath.Dir(path) != plan.Tools {
+			line += text.Command("alias", a.Name()+"="+text.Command(path)) + "; "
+		}
+	}
+	return line + "\n"
 }
 
 func (s *session) start(args []string) error {
