@@ -120,7 +120,12 @@ func (m MPI) build(ctx context.Context, path, cache string) (err error) {
 	}
 	added = slices.DeleteFunc(added, func(name string) bool { return slices.Contains(base, name) })
 	for tree, packages := range map[string][]string{"base": base, "mpi": added, "headers": {m.headers}} {
-		if err := unpack(ctx, cache, filepath.Join(work, tree), packages); err != nil {
+		root, unpackErr := unpack(ctx, filepath.Join(cache, tree), packages)
+		if unpackErr != nil {
+			return unpackErr
+		}
+		defer func() { err = errors.Join(err, os.RemoveAll(root)) }()
+		if err := os.Symlink(root, filepath.Join(work, tree)); err != nil {
 			return err
 		}
 	}
@@ -131,14 +136,10 @@ func (m MPI) build(ctx context.Context, path, cache string) (err error) {
 	return Write(ctx, path, mpiConfig, work+"/base", work+"/mpi", work+"/own")
 }
 
-func unpack(ctx context.Context, cache, to string, packages []string) error {
+func unpack(ctx context.Context, cache string, packages []string) (root string, _ error) {
 	archives, err := deb.Source{}.Resolve(ctx, packages...)
 	if err != nil {
-		return err
+		return "", err
 	}
-	root, err := deb.Source{}.Unpack(ctx, cache, archives)
-	if err != nil {
-		return err
-	}
-	return os.Rename(root, to)
+	return deb.Source{}.Unpack(ctx, cache, archives)
 }
