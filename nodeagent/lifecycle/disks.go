@@ -23,6 +23,7 @@ import (
 // placeDisks opens the images of the guest's disks, and creates or restores the overlays. The
 // caller must close the files of the returned disks, also after an error.
 func (b *builder) placeDisks(ctx context.Context) ([]qemu.Disk, error) {
+	b.guest.Bases.Load(nil) // a faster way that has failed may have left some
 	disks := make([]qemu.Disk, len(b.guest.Spec.Disks))
 	g, ctx := errgroup.WithContext(ctx)
 	for i, spec := range b.guest.Spec.Disks {

@@ -16,6 +16,7 @@ import (
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/internal/pages"
+	"fermata/nodeagent/journal"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -294,6 +295,30 @@ func TestDiskOf_ErrorPolicyReachesQEMU(t *testing.T) {
 		}
 		if got := regexp.MustCompile(`,[wr]error=\w*`).FindAllString(strings.Join(d.Devices, " "), -1); strings.Join(got, "") != c.want {
 			t.Errorf("werror %q, rerror %q: devices %q, want the options %q", c.werror, c.rerror, d.Devices, c.want)
+		}
+	}
+}
+
+// A guest whose faster way of loading has failed places its disks again, and must still be able to take checkpoints.
+func TestPlaceDisks_AgainKeepsEachBaseOnce(t *testing.T) {
+	r := newDiskRig(t, bytes.Repeat([]byte{1}, 1<<20))
+	r.spec.ReadOnly = true
+	b, _ := r.store(nil)
+	g, images := b.guest, r.keeper.Images
+	var err error
+	if err = r.keeper.Host.Journal.PutGuest(journal.Guest{Cluster: "c", Name: "g1"}); err == nil {
+		b.image.Files, err = images.Below(t.Context(), "c", "g1", g.Spec.Disks, new(hostfile.Bases))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for attempt := range 2 {
+		disks, err := b.placeDisks(t.Context())
+		if r.keeper.Files.CloseDisks(disks); err != nil {
+			t.Fatal(err)
+		}
+		if below, err := images.Below(t.Context(), "c", "g1", g.Spec.Disks, &g.Bases); err != nil || len(below) != 1 {
+			t.Errorf("after attempt %d, the bases are %v, %v; want one", attempt+1, below, err)
 		}
 	}
 }
