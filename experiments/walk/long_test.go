@@ -1,10 +1,13 @@
 package main
 
 import (
+	"encoding/hex"
+	"regexp"
 	"strconv"
 	"strings"
 	"testing"
 
+	"fermata/experiments/walk/internal/image/content"
 	"fermata/experiments/walk/internal/model"
 	"fermata/protocol/mustrun"
 )
@@ -64,17 +67,21 @@ func TestLong_RepeatedWork(t *testing.T) {
 	}
 }
 
-// TestLong_WrongContainers harms a container's files, which its guests must notice. It takes about 2 minutes.
+// TestLong_WrongContainers harms a container's files, which its guests must notice. It takes about 1 minute.
 func TestLong_WrongContainers(t *testing.T) {
 	o := prepared(t, "-seed", containerSeed)
+	page := make([]byte, 16)
+	content.Fill(page, content.FixedSeed(1, 1, 5))
+	pattern := regexp.MustCompile("..").ReplaceAllString(hex.EncodeToString(page), `\x$0`)
 	for what, harm := range map[string]string{
 		// The guests have this page in memory, so only a read from the disk shows it.
-		"image": `root=$(echo /run/lock/containers/0/*/root | cut -d' ' -f1)
-			echo harm | dd of=$root conv=notrunc bs=1 seek=$(($(stat -c %s $root) - 2000000))`,
+		"image": `root=$(find /run/lock/containers -name root)
+			at=$(LC_ALL=C grep -obaP '` + pattern + `' $root | cut -d: -f1)
+			echo harm | dd of=$root conv=notrunc bs=1 seek=$at`,
 		"file": `$f exec w/g2 -- 'echo harm | dd of=/state/1 conv=notrunc'`,
 	} {
 		t.Run(what, func(t *testing.T) {
-			l := lie{model.WrongData, "rollback", "rollback", `$f "$@" --eager; ` + harm + " >&2"}
+			l := lie{model.WrongData, "rollback", "rollback", `$f "$@" --lazy=false; ` + harm + " >&2"}
 			if found := l.find(t, o); !strings.Contains(found, "has a wrong "+what) {
 				t.Errorf("found %q, want a wrong %s", found, what)
 			}
