@@ -230,6 +230,9 @@ func TestSearches_RefuseByName(t *testing.T) {
 		{"explore", "checkpoint: sim@1\nload: [{run: x, check: true, overdue: fail}]\nplans: [{}]", "never overdue"},
 		{"explore", boots + resetOfB, `needs "explore"`},
 		{"crashes", boots + cut + "probes: {p: {host: x}}\nchecks: [{in: p, forbid: x}]", "cannot use a probe"},
+		{"crashes", "spec: {name: c, guests: [{name: a, memory: 1GiB, container: i, hooks: {freeze: true}}]}\n" +
+			"ready: [{run: x}]\nchecks: [{run: x}]\nplans: [{faults: [{kind: power-cut, guests: a, for: 1s}]}]",
+			"on_failure: continue"},
 		{"crashes", boots + resetOfB, "need a plan with a power-cut"},
 		{"crashes", threeInOrder + cut, `cannot be combined with "torn"`},
 	} {

@@ -14,6 +14,7 @@ import (
 	"fermata/cmd/internal/campaign/results"
 	"fermata/cmd/internal/campaign/scenario"
 	"fermata/cmd/internal/verb"
+	"fermata/coordinator/spec"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 )
@@ -140,7 +141,7 @@ func (s *starter) start(c *cobra.Command, o operator, path string, work func(*en
 	ctx, do := c.Context(), "run campaign"
 	f, in, err := s.load(c, o, path)
 	if err == nil {
-		err = checkMode(f, s.mode)
+		err = checkMode(f, in, s.mode)
 	}
 	if err != nil {
 		return o.listed("read campaign", err)
@@ -176,12 +177,27 @@ func (s *starter) start(c *cobra.Command, o operator, path string, work func(*en
 	return o.conclude(dir, f, 0)
 }
 
-func checkMode(f *scenario.File, mode results.Mode) error {
+func checkMode(f *scenario.File, in results.Inputs, mode results.Mode) error {
 	switch mode {
 	case results.Explore:
 		return f.CheckExplorable()
 	case results.Crashes:
-		return f.CheckCrashes()
+		return cmp.Or(f.CheckCrashes(), refuseHooks(in.Spec))
+	}
+	return nil
+}
+
+// refuseHooks finds those that would fail the checkpoint of a crash, at which no guest runs.
+func refuseHooks(written string) error {
+	s, err := spec.Stored("", []byte(written))
+	if err != nil { // the campaign begins from a checkpoint
+		return nil
+	}
+	for _, g := range s.Guests {
+		if g.Hooks != nil && g.Hooks.OnFailure != "continue" {
+			return fault.WithHint(app.Usagef("the hooks of guest %s cannot run at a crash", g.Name),
+				"give them on_failure: continue")
+		}
 	}
 	return nil
 }
