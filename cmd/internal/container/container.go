@@ -16,6 +16,7 @@ import (
 	"errors"
 	"io"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -119,7 +120,9 @@ func pull(ctx context.Context, op *verb.Operator, own cache.Cache, name string) 
 	}
 	defer display.Close()
 	defer op.Env.RedirectNotices(display)()
+	announce := sync.OnceFunc(func() { op.Env.Notice("putting %s into the cache", text.Shown(name)) })
 	e, err = own.Get(ctx, image, func(step string, done, total int64) {
+		announce()
 		display.Event(&api.Event{Step: step, DoneBytes: uint64(done), TotalBytes: uint64(total)})
 	}, func() { op.Env.Notice("waiting for another command, which converts the same image") })
 	if err == nil {

@@ -172,7 +172,7 @@ func (r *run) begin(ctx context.Context, first Shell) error {
 	if err := r.checkOverlaps(); err != nil {
 		return err
 	}
-	r.Notice("guest %s is up; copying the inputs as soon as cloud-init has set up the guests", r.Guests[0].Name)
+	r.Notice("guest %s is up; copying the inputs as soon as all guests are set up", r.Guests[0].Name)
 	if len(results.Copies(r.journal())) > 0 {
 		r.Notice("the script begins anew, but an earlier attempt has already copied results, which may be among the inputs")
 	}
