@@ -25,7 +25,7 @@ const (
 type overlay struct {
 	*witness
 	marks  [sectors]uint64
-	synced bool // there is a ledger, so content.Doomed is deleted
+	synced bool   // there is a ledger, so content.Doomed is deleted
 	data   []byte // aligned, for O_DIRECT
 }
 
