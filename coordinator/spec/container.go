@@ -13,7 +13,10 @@ import (
 )
 
 // The names of the disks that a container's guest gets in front of its own.
-const ImageDisk, ChangesDisk = "image", "changes"
+const (
+	ImageDisk   = "image"
+	ChangesDisk = "changes"
+)
 
 const (
 	defaultChanges = 32 << 30
@@ -176,7 +179,9 @@ func (c *Container) file() *fileContainer {
 	if c == nil {
 		return nil
 	}
-	f := &fileContainer{Image: c.Image, Command: c.Command, Env: c.Env, User: c.User, Dir: c.Dir, Disk: formatSize(c.DiskBytes)}
+	f := &fileContainer{
+		Image: c.Image, Command: c.Command, Env: c.Env, User: c.User, Dir: c.Dir, Disk: formatSize(c.DiskBytes),
+	}
 	if c.Args != nil {
 		f.Args = &c.Args
 	}

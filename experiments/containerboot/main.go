@@ -3,7 +3,7 @@
 //
 // Each time runs from the start of "fermata up" until that line is in the node's log of the console. The container is
 // Debian with Open MPI, and is in the cache. Its peers boot in turns with it: the same kernel and parameters with only
-// BusyBox, without disks or network; and a cloud image that is trimmed to boot quickly, whose user data prints the line.
+// BusyBox, without disks or network; and a cloud image that is trimmed to boot quickly, whose user data prints it.
 //
 // For the references, a new container reads all files of its image. The memory that its first checkpoint reports as
 // equal to the image is then divided by the guest's page cache, without the files that are only in memory.

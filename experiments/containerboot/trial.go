@@ -116,7 +116,8 @@ func (t *trial) turn(ctx context.Context, r *row, withCloud, withReferences bool
 		return err
 	}
 	t.note("BusyBox %.2f s, container %.2f s", peer, own)
-	r.BusyBoxS, r.ContainerS, r.ToBusyBox = append(r.BusyBoxS, peer), append(r.ContainerS, own), append(r.ToBusyBox, own/peer)
+	r.BusyBoxS, r.ContainerS = append(r.BusyBoxS, peer), append(r.ContainerS, own)
+	r.ToBusyBox = append(r.ToBusyBox, own/peer)
 	if !withCloud {
 		return nil
 	}

@@ -20,7 +20,8 @@ import (
 )
 
 // quickBoot shortens the boot of a container under emulation.
-const quickBoot = "mitigations=off initcall_blacklist=tracer_init_tracefs,trace_eval_init,ftrace_check_for_weak_functions"
+const quickBoot = "mitigations=off " +
+	"initcall_blacklist=tracer_init_tracefs,trace_eval_init,ftrace_check_for_weak_functions"
 
 func newContainerRig(t *testing.T, nodes int) *rig {
 	mustrun.Need(t, mustrun.Tools)
@@ -81,7 +82,8 @@ func TestContainer_IsAnOrdinaryGuest(t *testing.T) {
 	r.must(nil, "up", "-f", r.writeForAll("cluster.yaml", fmt.Appendf(nil, `{name: trial, guests: [{
   name: "g[1-2]", memory: 160MiB, accel: tcg, cmdline: %q, container: {image: image, env: {ORIGIN: file}},
   cloud_init: {user_data: "#!/.fermata/tools/sh\nid -u >>/boots"},
-  hooks: {before: [sh, -c, "id -u >/tmp/before"], freeze: true, after: [touch, /tmp/after], timeout: 30s}}]}`, quickBoot)))
+  hooks: {before: [sh, -c, "id -u >/tmp/before"], freeze: true, after: [touch, /tmp/after], timeout: 30s}}]}`,
+		quickBoot)))
 	const g1, runs = "trial/g1", `for p in $(pidof sleep); do tr '\0' ' ' </proc/$p/cmdline; readlink /proc/$p/cwd; done`
 
 	r.part("surroundings", func(r *rig) {
@@ -98,7 +100,8 @@ func TestContainer_IsAnOrdinaryGuest(t *testing.T) {
 	r.part("endings", func(r *rig) {
 		r.wantOf(g1, `kill -SEGV $$`, 139, `^$`)
 		r.wantOf(g1, `tail /dev/zero`, 137, `lack of memory`)
-		r.wantOf(g1, `p=$(sh -c 'sleep 0.2 >/dev/null & echo $!'); timeout 60 sh -c "while [ -e /proc/$p ]; do :; done"`, 0, ``)
+		r.wantOf(g1, `p=$(sh -c 'sleep 0.2 >/dev/null & echo $!'); timeout 60 sh -c "while [ -e /proc/$p ]; do :; done"`,
+			0, ``)
 		// An interrupt ends root's command, but no other child of the init.
 		r.refused(fault.Deadline, nil, "exec", "root@"+g1, "--timeout", "2s", "--", `trap '' TERM; tail -f /dev/null`)
 		r.wantOf(g1, runs, 0, `4711`)
@@ -133,7 +136,8 @@ func TestContainer_FirstCampaignOfTheManual(t *testing.T) {
 	page, err := os.ReadFile("../../docs/campaigns.md")
 	r.check(err)
 	written := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindSubmatch(page)[1]
-	file := r.writeForAll("first.yaml", []byte(strings.Replace(string(written), "memory:", "accel: tcg\n      memory:", 1)))
+	file := r.writeForAll("first.yaml",
+		bytes.Replace(written, []byte("memory:"), []byte("accel: tcg\n      memory:"), 1))
 	r.must(nil, "campaign", "check", r.writeForAll("disk.yaml",
 		bytes.Replace(written, []byte("kind: pause,"), []byte("kind: disk-stall, disk: changes,"), 1)))
 	build := func(version string) {

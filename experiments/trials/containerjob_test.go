@@ -106,7 +106,9 @@ func TestContainer_JobKeepsItsImage(t *testing.T) {
 	const script = `echo "begun in $PWD with $1 and $(pidof sleep)"
 until [ -e /tmp/go-on ]; do sleep 0.2; done; cat data >result; tail /dev/zero; exit 0`
 	j.check(errors.Join(os.WriteFile(j.home+"/solve.sh", []byte(script), 0o644), os.Mkdir(j.home+"/inputs", 0o755)))
-	args := []string{"--key", "k", "--memory", "160MiB", "--container", image, "--in", "inputs", "--", "sh", "solve.sh", "a"}
+	args := []string{
+		"--key", "k", "--memory", "160MiB", "--container", image, "--in", "inputs", "--", "sh", "solve.sh", "a",
+	}
 	j.pauseAt("begun in", args, `^begun in /app with a and $`, "files of their own in inputs")
 	j.want(fault.Mismatch.ExitCode(), "only one has a COMMAND", args[:6]...)
 	j.pauseAt("restarted", append([]string{"--disk-size", "1GiB"}, args...), "changes to the containers have no effect")

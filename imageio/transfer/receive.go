@@ -58,7 +58,8 @@ func errOtherRound(e manifest.Round, outcome catalog.Outcome) error {
 // refuseOther returns the error of receive if another round has the ID of m. It leaves all other errors to receive.
 func (d destination) refuseOther(m *manifest.Manifest) error {
 	rec, err := d.r.SettledOutcome(m.Round())
-	if err != nil || rec.Outcome == catalog.OutcomeNone || rec.Outcome == catalog.OutcomeDeleted || sameCheckpoint(rec, m) {
+	if err != nil || rec.Outcome == catalog.OutcomeNone || rec.Outcome == catalog.OutcomeDeleted ||
+		sameCheckpoint(rec, m) {
 		return nil
 	}
 	return errOtherRound(m.Round(), rec.Outcome)

@@ -193,7 +193,8 @@ func (r *runner) began(c *containers, restarted bool) error {
 	case note.Resolved == "":
 		return nil
 	case note.Use != c.now.Use:
-		return fault.WithHint(fault.New(fault.Mismatch, "of this job and the one of its checkpoint, only one has a COMMAND"), anew)
+		return fault.WithHint(
+			fault.New(fault.Mismatch, "of this job and the one of its checkpoint, only one has a COMMAND"), anew)
 	case c.unread != nil:
 		r.env.Notice("the guests continue with the image of their checkpoint, so this does no harm: %v", c.unread)
 	case !slices.Equal(note.images(), c.now.images()):

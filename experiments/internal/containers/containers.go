@@ -65,5 +65,6 @@ func Write(ctx context.Context, dir string, config v1.Config, layers ...string) 
 	if err != nil {
 		return err
 	}
-	return written.AppendImage(image, layout.WithAnnotations(map[string]string{"org.opencontainers.image.ref.name": "latest"}))
+	return written.AppendImage(image,
+		layout.WithAnnotations(map[string]string{"org.opencontainers.image.ref.name": "latest"}))
 }

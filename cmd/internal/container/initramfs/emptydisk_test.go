@@ -32,9 +32,9 @@ func TestEmptyDisk_IsSmallWholeAndAlwaysTheSame(t *testing.T) {
 			err = errors.Join(err, writeErr)
 		}
 		err = errors.Join(err, disk.Truncate(size), disk.Close())
-		if said, checkErr := exec.Command("/sbin/e2fsck", "-fn", disk.Name()).CombinedOutput(); err != nil || checkErr != nil {
+		said, checkErr := exec.Command("/sbin/e2fsck", "-fn", disk.Name()).CombinedOutput()
+		if err != nil || checkErr != nil {
 			t.Errorf("%d bytes: %v, %v\n%s", size, err, checkErr, said)
 		}
-		t.Logf("%d bytes take %d", size, len(blocks))
 	}
 }

@@ -75,7 +75,8 @@ func TestModules_OfAnUnpackedPackage(t *testing.T) {
 	must(t, errors.Join(os.WriteFile(dir+"/modules.order", []byte(order), 0o600),
 		os.WriteFile(dir+"/modules.builtin", builtIn, 0o600)))
 	got, err := modulesOf(path)
-	if must(t, err); !slices.EqualFunc(got, want, func(a, b kernel.Module) bool { return bytes.Equal(a.Content, b.Content) }) {
+	same := func(a, b kernel.Module) bool { return bytes.Equal(a.Content, b.Content) }
+	if must(t, err); !slices.EqualFunc(got, want, same) {
 		t.Errorf("%d modules that differ from the %d plain ones", len(got), len(want))
 	}
 
@@ -83,7 +84,8 @@ func TestModules_OfAnUnpackedPackage(t *testing.T) {
 		harm func() error
 		want string
 	}{
-		{func() error { return errors.Join(os.Remove(files["erofs"]), os.Remove(files["failover"])) }, "lacks failover, erofs"},
+		{func() error { return os.Remove(files["erofs"]) }, "lacks erofs"},
+		{func() error { return os.Remove(files["failover"]) }, "lacks failover, erofs"},
 		{func() error { return os.Truncate(files["overlay"], 100) }, files["overlay"]},
 		{func() error { return os.Truncate(path, 1<<20) }, "truncated"},
 		{func() error { return os.WriteFile(path, make([]byte, 4096), 0o600) }, path},

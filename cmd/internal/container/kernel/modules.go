@@ -75,7 +75,8 @@ func (k *Kernel) Modules(fileSystem string) (first, then []Module, _ error) {
 		return nil, nil, err
 	}
 	if c.missing != nil {
-		return nil, nil, fault.New(fault.Mismatch, "the kernel %s lacks %s", text.Shown(k.Release), strings.Join(c.missing, ", "))
+		return nil, nil, fault.New(fault.Mismatch, "the kernel %s lacks %s", text.Shown(k.Release),
+			strings.Join(c.missing, ", "))
 	}
 	return c.modules[:n], c.modules[n:], nil
 }

@@ -23,7 +23,10 @@ import (
 const notSetUp = 125
 
 // The signals that shut the guest down are those of systemd: SIGRTMIN+4 and SIGRTMIN+5 (systemd(1), Signals).
-const PowerOff, Reboot = unix.Signal(38), unix.Signal(39)
+const (
+	PowerOff = unix.Signal(38)
+	Reboot   = unix.Signal(39)
+)
 
 // guest is the state of the init.
 type guest struct {

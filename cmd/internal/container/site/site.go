@@ -23,7 +23,11 @@ import (
 )
 
 // File is the name of the settings in the directory of Fermata's configuration. The variables win over it.
-const File, EnvCache, EnvKernel = "containers.yaml", "FERMATA_CONTAINER_CACHE", "FERMATA_CONTAINER_KERNEL"
+const (
+	File      = "containers.yaml"
+	EnvCache  = "FERMATA_CONTAINER_CACHE"
+	EnvKernel = "FERMATA_CONTAINER_KERNEL"
+)
 
 // Settings is the content of File.
 type Settings struct {
@@ -145,7 +149,8 @@ func readBusyBox(ctx context.Context, path string) (content []byte, has []string
 		return nil, nil, fmt.Errorf("%s --list: %w", text.Shown(path), err)
 	}
 	has = strings.Fields(string(list))
-	if lacks := slices.DeleteFunc(strings.Fields(applets), func(a string) bool { return slices.Contains(has, a) }); len(lacks) > 0 {
+	lacks := slices.DeleteFunc(strings.Fields(applets), func(a string) bool { return slices.Contains(has, a) })
+	if len(lacks) > 0 {
 		return nil, nil, fmt.Errorf("%s lacks %s", text.Shown(path), strings.Join(lacks, ", "))
 	}
 	content, err = os.ReadFile(path)

@@ -29,7 +29,7 @@ func must(t *testing.T, err error) {
 }
 
 // serve returns a function that logs in to a new server. That also knows the client key of other.
-func serve(t *testing.T, other login.Keys) (own login.Keys, dial func(user string, key ssh.Signer) (*ssh.Client, error)) {
+func serve(t *testing.T, other login.Keys) (own login.Keys, dial func(string, ssh.Signer) (*ssh.Client, error)) {
 	mustrun.Need(t, mustrun.NetNS) // root, for setgroups
 	own = login.Keys{User: "app", Secret: login.NewSecret()}
 	s, err := sshd.Listen(sshd.Config{
@@ -69,7 +69,9 @@ func TestListen_AdmitsOnlyItsKeys(t *testing.T) {
 		user     string
 		keys     login.Keys
 		admitted bool
-	}{{"root", own, true}, {"unknown", own, false}, {"app", other, true}, {"root", other, false}, {"app", stranger, false}} {
+	}{
+		{"root", own, true}, {"unknown", own, false}, {"app", other, true}, {"root", other, false}, {"app", stranger, false},
+	} {
 		if _, err := dial(c.user, c.keys.Client()); (err == nil) != c.admitted {
 			t.Errorf("login %d, as %s: %v", i, c.user, err)
 		}

@@ -21,9 +21,12 @@ const (
 
 // Sizes. A power cut may tear anything larger than a sector.
 const (
-	Page, Sector           = 4096, 512
-	FixedFiles, FixedBytes = 4, 1 << 20
-	StateFiles, StateBytes = 3, 128 << 10
+	Page       = 4096
+	Sector     = 512
+	FixedFiles = 4
+	FixedBytes = 1 << 20
+	StateFiles = 3
+	StateBytes = 128 << 10
 )
 
 // Fixed returns the path of a file that is only read.
