@@ -21,7 +21,9 @@ const (
 const (
 	defaultChanges = 32 << 30
 	minChanges     = 64 << 20
-	maxWords       = 1024 // of a command, and of the variables
+	// minContainerMemory lets a distribution's kernel unpack itself and the RAM disk. With less, it resets for ever.
+	minContainerMemory = 128 << 20
+	maxWords           = 1024 // of a command, and of the variables
 	// maxContainerCmdline leaves room for the parameters that every container gets.
 	maxContainerCmdline = maxCmdline - 128
 	// implicitNetwork is that of containers in a file without networks.
@@ -55,6 +57,7 @@ func (s *Spec) refuseContainers() error {
 var (
 	// pathTransport begins an image that is a path. Any other URL is left as it is.
 	pathTransport = regexp.MustCompile(`^(?:oci|oci-archive|docker-archive):(?://)?`)
+	reference     = regexp.MustCompile(`\$\{?(\w+)`)
 	variableForm  = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]*$`)
 )
 
@@ -142,8 +145,14 @@ func (p place) arguments() []string {
 // variables reads a mapping, or a list of NAME=VALUE.
 func (p place) variables() (all []string) {
 	add := func(at place, variable string) {
-		if name, _, valid := strings.Cut(variable, "="); !valid || !variableForm.MatchString(name) {
+		name, value, valid := strings.Cut(variable, "=")
+		if !valid || !variableForm.MatchString(name) {
 			at.problem("want NAME=VALUE or NAME: VALUE, where NAME has letters, digits and _")
+		}
+		for _, m := range reference.FindAllStringSubmatch(value, -1) { // others may be meant as they are
+			if _, ours := (variables{}).value(m[1]); ours || m[1] == name {
+				at.problem("$%s would not be expanded here; set the variable in a command for sh, which has $HOSTNAME", m[1])
+			}
 		}
 		all = append(all, variable)
 	}
@@ -202,6 +211,9 @@ func (c *Container) bytes() (n int) {
 // completeContainer gives a container what its init needs, and finds the keys that contradict it.
 func (s *Spec) completeContainer(t *template, e entry) {
 	g := &t.guestBase
+	if g.MemoryBytes != 0 && g.MemoryBytes < minContainerMemory {
+		e.keys["memory"].problem("a container needs at least %s", formatSize(minContainerMemory))
+	}
 	if _, given := e.keys["guest_agent"]; !given {
 		g.GuestAgent = true
 	}

@@ -59,6 +59,8 @@ func TestContainer_Problems(t *testing.T) {
 		`container: {image: i, args: a b}`:                          "want a list",
 		`container: {image: i, args: ["\0"]}`:                       "NUL",
 		`container: {image: i, env: [A]}`:                           "want NAME=VALUE",
+		`container: {image: i, env: ["PATH=$PATH:/opt"]}`:           "$PATH would not be expanded",
+		`container: {image: i, env: {RANK: "${index}"}}`:            "$index would not be expanded",
 		`container: {image: i, dir: here}`:                          "absolute",
 		`container: {image: i, disk: 1MiB}`:                         "64MiB",
 		`container: i, initrd: /i`:                                  "its own way",
@@ -72,5 +74,12 @@ func TestContainer_Problems(t *testing.T) {
 		if _, err := readGuest(keys); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.60s: %v, want %q", keys, err, want)
 		}
+	}
+}
+
+func TestContainer_NeedsMemory(t *testing.T) {
+	_, err := spec.Decode("c", []byte("{name: c, guests: [{name: g, memory: 64MiB, container: i}]}"))
+	if err == nil || !strings.Contains(err.Error(), "memory: a container needs at least 128MiB") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -113,6 +113,12 @@ func TestContainer_IsAnOrdinaryGuest(t *testing.T) {
 		r.refused(fault.Invalid, []string{"is a container"}, "image", "save", "copy", r.checkpointIDs()[0]+"/g1")
 		r.must(nil, "cluster", "stop", r.cluster)
 		r.writeImage("new")
+		// As at another site, only an export has the old image.
+		id, export, cache := r.checkpointIDs()[0], filepath.Join(r.TempDir(), "export"), filepath.Join(r.Dir, "containers")
+		r.must(nil, "checkpoints", "export", id, "-f", export, "--with-bases")
+		r.must(nil, "checkpoints", "delete", id)
+		r.check(os.RemoveAll(filepath.Join(cache, "0")))
+		r.must(nil, "checkpoints", "import", "-f", export, "--bases", cache)
 		r.must(nil, "restart", r.cluster, "--step-clock")
 		r.wantOf(g1, "cat data; [ ! -e /tmp/later -a $(date +%Y) -gt 2001 ] && "+runs, 0, `^old\./sleep 4711`)
 		r.must(nil, "reboot", "trial/g2")
@@ -141,7 +147,7 @@ func TestContainer_FirstCampaignOfTheManual(t *testing.T) {
 	r.must(nil, "campaign", "check", r.writeForAll("disk.yaml",
 		bytes.Replace(written, []byte("kind: pause,"), []byte("kind: disk-stall, disk: changes,"), 1)))
 	build := func(version string) {
-		r.check(containers.Write(r.Context(), filepath.Join(r.Dir, "image"), v1.Config{},
+		r.check(containers.Write(r.Context(), filepath.Join(r.Dir, "image"), v1.Config{User: "1000"},
 			r.tree(map[string]string{"bin/sh": "busybox", "version": version})))
 	}
 	build("1")

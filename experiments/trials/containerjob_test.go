@@ -29,7 +29,7 @@ func newContainerJobs(t *testing.T) containerJobs {
 	r := newContainerRig(t, 1)
 	j := containerJobs{r, filepath.Join(r.Dir, "home"), new(int)}
 	r.check(run(r.Context(), "sh", "-ec", `cd "$0"; chmod 755 . nodes nodes/n1; install "$1" fermata
-install "${1%/*}/fermata-init" .; install -d -m 1777 cache; install -d -m 700 -o "$3" home
+install "${1%/*}/fermata-init" .; install -d -m 700 -o "$3" home
 cp "$2/vmlinuz" .; mkdir modules; cp -al "$2"/modules/* modules 2>/dev/null || cp -a "$2"/modules/* modules`,
 		r.Dir, r.Fermata, mustrun.GuestDir(t), strconv.Itoa(nobody)))
 	return j
@@ -48,7 +48,7 @@ func (j containerJobs) begin(args ...string) (job *exec.Cmd, output func() strin
 		j.Dir + "/fermata", "job", "run", "--job", id, "--interval", "never"}, args...)...)
 	job.Dir, job.Env = j.home, []string{
 		"PATH=/usr/bin:/bin", "FERMATA_JOBS_DIR=" + node + "/jobs",
-		"FERMATA_CONTAINER_CACHE=" + j.Dir + "/cache", "FERMATA_CONTAINER_KERNEL=" + j.Dir + "/vmlinuz",
+		"FERMATA_CONTAINER_CACHE=" + j.Dir + "/containers", "FERMATA_CONTAINER_KERNEL=" + j.Dir + "/vmlinuz",
 	}
 	file, err := os.Create(filepath.Join(j.Dir, "job.out"))
 	j.check(err)
@@ -95,14 +95,9 @@ func (j containerJobs) pauseAt(line string, args []string, patterns ...string) {
 	end(paused, patterns...)
 }
 
-func (j containerJobs) readable(path string) string {
-	j.check(run(j.Context(), "chmod", "-R", "a+rX", path))
-	return path
-}
-
 func TestContainer_JobKeepsItsImage(t *testing.T) {
 	j := newContainerJobs(t)
-	image := j.readable(j.writeImage("old"))
+	image := j.writeImage("old")
 	const script = `echo "begun in $PWD with $1 and $(pidof sleep)"
 until [ -e /tmp/go-on ]; do sleep 0.2; done; cat data >result; tail /dev/zero; exit 0`
 	j.check(errors.Join(os.WriteFile(j.home+"/solve.sh", []byte(script), 0o644), os.Mkdir(j.home+"/inputs", 0o755)))
@@ -112,7 +107,7 @@ until [ -e /tmp/go-on ]; do sleep 0.2; done; cat data >result; tail /dev/zero; e
 	j.pauseAt("begun in", args, `^begun in /app with a and $`, "files of their own in inputs")
 	j.want(fault.Mismatch.ExitCode(), "only one has a COMMAND", args[:6]...)
 	j.pauseAt("restarted", append([]string{"--disk-size", "1GiB"}, args...), "changes to the containers have no effect")
-	j.readable(j.writeImage("new"))
+	j.writeImage("new")
 	j.pauseAt("restarted", args, "changes to the image have no effect")
 
 	j.check(os.RemoveAll(image))
@@ -135,7 +130,6 @@ func TestContainer_JobEndsWithItsEntryPoint(t *testing.T) {
 	build := func(entryPoint ...string) {
 		j.check(containers.Write(j.Context(), image, v1.Config{Entrypoint: entryPoint},
 			j.tree(map[string]string{"sh": "busybox"})))
-		j.readable(image)
 	}
 	build()
 	j.want(2, "no entry point", args...)
@@ -160,6 +154,7 @@ func TestContainer_JobRunsTheImagesProgram(t *testing.T) {
 		"opt/sort":                             "#!/bin/sh\necho \"own sort of $ORIGIN\"; kill -TERM $$",
 		".singularity.d/env/90-environment.sh": "export ORIGIN=sif PATH=/opt; conda activate",
 	})))
-	_, _, end := j.begin("--memory", "128MiB", "--container", j.readable(image), "--", "sort")
+	j.check(os.Chmod(image, 0o644))
+	_, _, end := j.begin("--memory", "128MiB", "--container", image, "--", "sort")
 	end(143, "^own sort of sif$", "fermata-init: .*conda: not found")
 }

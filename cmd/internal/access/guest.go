@@ -18,7 +18,7 @@ const maxNamed = 4096
 
 // LargerDisk is the hint for a guest whose disk is full.
 const LargerDisk = "delete files in the guest, or move to a larger disk: " +
-	"fermata image save, then fermata up --disk-size (see fermata up --help)"
+	"fermata image save, then fermata up --disk-size (see fermata up --help, also for containers)"
 
 // Guest names a guest.
 type Guest struct{ Cluster, Name string }

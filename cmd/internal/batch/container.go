@@ -21,6 +21,7 @@ import (
 	"fermata/cmd/internal/attempt"
 	"fermata/cmd/internal/container"
 	"fermata/cmd/internal/container/plan"
+	"fermata/cmd/internal/results"
 	"fermata/cmd/internal/upspec"
 	"fermata/coordinator/spec"
 	"fermata/internal/atomicfile"
@@ -171,14 +172,40 @@ func (s *script) adaptTo(c *containers) {
 		}
 	}
 	for _, word := range s.Command[1:] {
-		copied := slices.ContainsFunc(s.In, func(input string) bool {
-			below, err := filepath.Rel(input, word)
-			return err == nil && filepath.IsLocal(below)
-		})
-		if info, err := os.Stat(word); err == nil && info.Mode().IsRegular() && filepath.IsLocal(word) && !copied {
+		if _, value, isOption := strings.Cut(word, "="); isOption && s.leftBehind(word) == nil {
+			word = value
+		}
+		if info := s.leftBehind(word); info != nil && info.Mode().IsRegular() {
 			s.In = append(s.In, word)
 		}
 	}
+}
+
+// leftBehind describes a file below the current directory that is none of the inputs. It returns nil for other names.
+func (s *script) leftBehind(name string) fs.FileInfo {
+	info, err := os.Stat(name)
+	if err != nil || !filepath.IsLocal(name) || filepath.Clean(name) == "." ||
+		slices.ContainsFunc(s.In, func(input string) bool { return isBelow(input, name) || isBelow(name, input) }) {
+		return nil
+	}
+	return info
+}
+
+func isBelow(dir, name string) bool {
+	below, err := filepath.Rel(dir, name)
+	return err == nil && filepath.IsLocal(below)
+}
+
+// mentioned returns what the command seems to name, but is not copied: directories, and files in a line for a shell.
+// The image may have others of these names.
+func (s *script) mentioned() (names []string) {
+	separates := func(r rune) bool { return strings.ContainsRune(" \t\n;&|()<>=,`'\"", r) }
+	for name := range strings.FieldsFuncSeq(strings.Join(s.Command[1:], " "), separates) {
+		if s.leftBehind(name) != nil && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // began is called when the guests run. It fails if they are not what the job needs.
@@ -190,6 +217,10 @@ func (r *runner) began(c *containers, restarted bool) error {
 		return fault.Wrap(fault.ClassOf(c.unread), c.unread, "there is no checkpoint to continue")
 	case !restarted:
 		note = c.now
+		if r.script.Command != nil && r.script.mentioned() != nil {
+			r.env.Notice("the command mentions %s, which the guests do not get from you; --in copies it",
+				results.Names(r.script.mentioned()))
+		}
 	case note.Resolved == "":
 		return nil
 	case note.Use != c.now.Use:

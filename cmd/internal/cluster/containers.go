@@ -2,11 +2,16 @@ package cluster
 
 import (
 	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/container/plan"
 	"fermata/coordinator/spec"
 	"fermata/protocol/api"
@@ -24,6 +29,18 @@ func containersOf(s *spec.Spec) (guests []string) {
 	return guests
 }
 
+func warnOfMissingImages(env *app.Env, s *spec.Spec) {
+	seen := map[string]bool{}
+	for _, g := range s.Guests {
+		if c := g.Container; c != nil && filepath.IsAbs(c.Image) && !seen[c.Image] {
+			if _, err := os.Stat(c.Image); errors.Is(err, fs.ErrNotExist) {
+				env.Notice("warning: there is no image %s; for one in a registry, write docker://NAME", text.Shown(c.Image))
+			}
+			seen[c.Image] = true
+		}
+	}
+}
+
 // watching calls await, but fails as soon as one of the containers has ended, with what its init has said.
 func watching(ctx context.Context, op api.OperatorClient, cluster string, containers []string,
 	await func(context.Context) error) error {
@@ -36,8 +53,8 @@ func watching(ctx context.Context, op api.OperatorClient, cluster string, contai
 		for _, g := range c.GetGuests() {
 			if ended == nil && slices.Contains(containers, g.GetName()) && g.GetState() == api.GuestState_GUEST_STATE_DEAD {
 				ended = fault.WithHint(fault.New(fault.Aborted, "guest %s has ended: %s", g.GetName(),
-					lastWords(ctx, op, cluster, g)), "the cluster stays until fermata down; see fermata cluster console "+
-					cluster+" "+g.GetName())
+					lastWords(ctx, op, cluster, g)), "a container ends with its program, unless that is one such as "+
+					"sleep infinity; see fermata cluster console "+cluster+" "+g.GetName()+", and then fermata down")
 			}
 		}
 		return ended != nil, nil

@@ -65,7 +65,8 @@ save its disk as an image, and boot a new cluster from that:
 
 cloud-init then grows the root file system, but needs some free space for that.
 Only files move, not memory, and each new guest gets those of the saved one.
-The old cluster keeps running until you take it down.`,
+The old cluster keeps running until you take it down. A container cannot be
+saved; start a new one with a larger disk, and move its files with "fermata cp".`,
 		Example: `  fermata up sim --image debian --count 3
   fermata up sim --image debian --memory 8GiB --user-data setup.yaml
   fermata up sim --image debian --user-data setup.yaml --wait-cloud-init
@@ -73,7 +74,11 @@ The old cluster keeps running until you take it down.`,
   fermata up -f cluster.yaml`,
 	}
 	c.Args = func(c *cobra.Command, args []string) error {
-		return verb.Names("[CLUSTER]")(c, f.TakeCommand(args, c.ArgsLenAtDash()))
+		err := verb.Names("[CLUSTER]")(c, f.TakeCommand(args, c.ArgsLenAtDash()))
+		if c.Flags().Changed("container") {
+			return fault.WithHint(err, "put -- before a command")
+		}
+		return err
 	}
 	described := f.Define()
 	c.RunE = func(c *cobra.Command, args []string) error {

@@ -64,6 +64,8 @@ able to run fermata, and to read the files that the specification names:
   nsenter -n -t $(cat $N/agent.pid) runuser -u alice -- \
     env FERMATA_JOBS_DIR=$N/jobs fermata job run cluster.yaml --job 1
   fermata job end --job 1 --config $N/agent.yaml
+A job with a container also needs FERMATA_CONTAINER_CACHE=DIR/containers. That
+is also where nodes find the files of "checkpoints import --bases".
 
 With several coordinators, the lab runs three etcd members, for which it needs
 the program etcd. A silent leader is then replaced after half of --lease.`,

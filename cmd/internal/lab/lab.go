@@ -272,6 +272,10 @@ func (l *lab) prepare(ctx context.Context) error {
 			return fmt.Errorf("create node directory: %w", err)
 		}
 	}
+	cache := l.layout.containers()
+	if err := errors.Join(os.MkdirAll(cache, 0o700), os.Chmod(cache, os.ModeSticky|0o777)); err != nil {
+		return fmt.Errorf("create the cache of containers: %w", err)
+	}
 	if err := l.writePrometheusConfig(); err != nil {
 		return err
 	}
@@ -365,8 +369,8 @@ func (l *lab) startAgent(name string, n host) (*daemon, error) {
 		MemoryMiB: l.cfg.NodeMemoryMiB, CaptureMiB: l.cfg.NodeCaptureMiB, Bridges: bridges,
 		FabricPlaintext: l.cfg.FabricPlaintext, NoPacing: l.cfg.NoPacing, NoReferences: l.cfg.NoReferences, LazyMiBPerS: l.cfg.LazyMiBPerS,
 		// Allow every path: only the user who runs the lab has its operator's certificate, and
-		// that user is root on this machine anyway.
-		AllowedPaths: []string{"/"},
+		// that user is root on this machine anyway. Nodes search for moved images only in the others.
+		AllowedPaths: []string{"/", l.layout.containers()},
 		ScratchMiB:   l.cfg.NodeScratchMiB,
 		GuestMemory:  l.cfg.GuestMemory,
 		Tier:         l.tierSettings(name),

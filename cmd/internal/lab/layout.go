@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/cmd/internal/container/site"
 )
 
 // Ports in the lab's namespaces. They are the same on all nodes, which have different
@@ -25,6 +27,7 @@ const (
 type layout struct{ dir string }
 
 func (l layout) certs() string      { return filepath.Join(l.dir, "certs") }
+func (l layout) containers() string { return filepath.Join(l.dir, site.LabCache) }
 func (l layout) etcd() string       { return filepath.Join(l.dir, "etcd") }
 func (l layout) repository() string { return filepath.Join(l.dir, "repository") }
 

@@ -65,6 +65,10 @@ func Write(ctx context.Context, dir string, config v1.Config, layers ...string) 
 	if err != nil {
 		return err
 	}
-	return written.AppendImage(image,
+	err = written.AppendImage(image,
 		layout.WithAnnotations(map[string]string{"org.opencontainers.image.ref.name": "latest"}))
+	if err == nil {
+		_, err = deb.Output(ctx, "", "chmod", "-R", "a+rX", dir) // for the users of jobs
+	}
+	return err
 }

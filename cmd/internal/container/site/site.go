@@ -29,6 +29,9 @@ const (
 	EnvKernel = "FERMATA_CONTAINER_KERNEL"
 )
 
+// LabCache is the name of the cache in the directory of a lab.
+const LabCache = "containers"
+
 // Settings is the content of File.
 type Settings struct {
 	Cache   setting.Path `yaml:"cache"`
@@ -40,7 +43,6 @@ type Settings struct {
 type Site struct {
 	Settings
 	file string
-	lab  string // has the cache unless the user names one; empty: there is no lab
 }
 
 // Read combines the file in a directory, which may be missing, with the environment. lab may be empty.
@@ -50,7 +52,7 @@ func Read(configDir, lab string, getenv func(string) string) (Site, error) {
 		return s, fmt.Errorf("read configuration: %w", err)
 	}
 	if lab != "" {
-		s.lab, s.Cache = lab, ""
+		s.Cache = setting.Path(filepath.Join(lab, LabCache))
 	}
 	s.Cache, s.Kernel = cmp.Or(setting.Path(getenv(EnvCache)), s.Cache), cmp.Or(setting.Path(getenv(EnvKernel)), s.Kernel)
 	return s, nil
@@ -58,18 +60,11 @@ func Read(configDir, lab string, getenv func(string) string) (Site, error) {
 
 // CacheDir returns the absolute path of the directory that all users share.
 func (s Site) CacheDir() (string, error) {
-	switch {
-	case s.Cache != "":
-		return typed.Abs(string(s.Cache))
-	case s.lab == "":
+	if s.Cache == "" {
 		return "", fault.WithHint(fault.New(fault.Invalid, "no cache for containers is named"),
 			fmt.Sprintf("set cache in %s, or %s", s.file, EnvCache))
 	}
-	dir := filepath.Join(s.lab, "containers")
-	if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
-		return "", fault.Wrap(fault.Invalid, err, "make the lab's cache")
-	}
-	return typed.Abs(dir)
+	return typed.Abs(string(s.Cache))
 }
 
 // OpenKernel reads the site's kernel, or else this machine's own.

@@ -69,7 +69,7 @@ func (r *registry) pin(ref name.Reference) (v1.Hash, error) {
 		return head.Digest, nil
 	}
 	if _, unanswered := errors.AsType[net.Error](err); unanswered {
-		return v1.Hash{}, classified(err)
+		return v1.Hash{}, fault.WithHint(classified(err), "a cached image needs no registry if you write NAME@sha256:…")
 	}
 	whole, err := r.puller.Get(r.ctx, ref) // not each registry tells the digest, and only this refusal has a reason
 	if err != nil {

@@ -57,6 +57,8 @@ func Open(ctx context.Context, name string, getenv func(string) string) (Image, 
 	}
 	rest, isURL := strings.CutPrefix(rest, "//")
 	switch {
+	case scheme == "docker" && strings.HasPrefix(rest, "/"): // it would be taken for a name in the default registry
+		return nil, fault.New(fault.Invalid, "write docker://NAME, with two slashes")
 	case scheme == "docker":
 		return openRegistry(ctx, rest, getenv)
 	case slices.Contains([]string{"oci", "oci-archive", "docker-archive"}, scheme):
@@ -66,6 +68,10 @@ func Open(ctx context.Context, name string, getenv func(string) string) (Image, 
 		return nil, fault.WithHint(fault.New(fault.Invalid, "images from %s cannot be read", text.Shown(scheme)),
 			"save it as a file first, as with apptainer pull or docker save")
 	}
+	if _, err := os.Stat(scheme); err == nil {
+		return nil, fault.WithHint(fault.New(fault.NotFound, "there is no such file"),
+			"for a tag in a layout or archive, write oci:PATH:TAG; for a registry, docker://NAME")
+	}
 	return openPath(name, "")
 }
 
@@ -73,6 +79,8 @@ func Open(ctx context.Context, name string, getenv func(string) string) (Image, 
 func openPath(path, tag string) (image Image, err error) {
 	info, err := os.Stat(path)
 	switch {
+	case errors.Is(err, fs.ErrNotExist) && (strings.HasSuffix(path, ".sif") || strings.HasSuffix(path, ".tar")):
+		return nil, fault.Wrap(fault.NotFound, err, "")
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fault.WithHint(fault.Wrap(fault.NotFound, err, ""), "for an image in a registry, write docker://NAME")
 	case err != nil:
@@ -110,7 +118,9 @@ func openPath(path, tag string) (image Image, err error) {
 	return nil, errNoImage
 }
 
-var errNoImage = fault.New(fault.Invalid, `it is no SIF, no OCI layout or archive, and no output of "docker save"`)
+var errNoImage = fault.WithHint(
+	fault.New(fault.Invalid, `it is no SIF, no OCI layout or archive, and no output of "docker save"`),
+	"apptainer build makes a SIF of a definition file or a sandbox")
 
 func wantArchitecture(system, is string) error {
 	if system == "linux" && is == architecture {
