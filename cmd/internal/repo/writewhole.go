@@ -94,12 +94,18 @@ func errTakenFile(path string) error {
 	return fault.New(fault.Exists, "%s exists already; choose another name, or remove it", path)
 }
 
-// openPart opens the temporary file, empties it, and locks it against other processes. The
+// openPart creates the temporary file anew, and locks it against other processes. The
 // kernel drops the lock when its process ends (flock(2)). On a file system without locks,
 // openPart does not notice a second export to the same file.
 func openPart(temp string) (*os.File, error) {
 	for {
-		f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|unix.O_NOFOLLOW, 0o600)
+		f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		found := errors.Is(err, fs.ErrExist)
+		if found {
+			if f, err = os.OpenFile(temp, os.O_WRONLY|unix.O_NOFOLLOW, 0); errors.Is(err, fs.ErrNotExist) {
+				continue
+			}
+		}
 		if err != nil {
 			return nil, fault.Wrap(fault.Invalid, err, "")
 		}
@@ -107,26 +113,19 @@ func openPart(temp string) (*os.File, error) {
 		if errors.Is(err, unix.EWOULDBLOCK) {
 			return nil, errors.Join(fault.New(fault.Busy, "%s is being written by another command", temp), f.Close())
 		}
-		if isSame(f, temp) && hasOtherName(f) { // its writer was killed after publish, so it is somebody's file
+		// It may be another user's, or a second name of an export whose writer was killed after publish.
+		if found && isSame(f, temp) {
 			if err := os.Remove(temp); err != nil {
 				return nil, errors.Join(fault.Wrap(fault.Invalid, err, ""), f.Close())
 			}
 		}
 		if isSame(f, temp) {
-			if err := f.Truncate(0); err != nil {
-				return nil, errors.Join(fault.Wrap(fault.Invalid, err, ""), f.Close())
-			}
 			return f, nil
 		}
 		if err := f.Close(); err != nil { // its writer removed it after we had opened it: try again
 			return nil, err
 		}
 	}
-}
-
-func hasOtherName(f *os.File) bool {
-	var st unix.Stat_t
-	return unix.Fstat(int(f.Fd()), &st) == nil && st.Nlink > 1
 }
 
 // isSame reports whether name still refers to the open file f.

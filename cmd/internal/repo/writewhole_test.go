@@ -135,3 +135,18 @@ func TestWriteWhole_AfterAKillAtTheEnd(t *testing.T) {
 	wantFile(t, path, "second")
 	wantFile(t, moved, "first")
 }
+
+func TestOpenPart_WritesIntoNoFileThatItFinds(t *testing.T) {
+	temp := filepath.Join(t.TempDir(), "export.part")
+	if err := errors.Join(os.WriteFile(temp, nil, 0o600), os.Chmod(temp, 0o666)); err != nil {
+		t.Fatal(err)
+	}
+	f, err := openPart(temp)
+	if err != nil {
+		t.Fatal(err)
+	}
+	info, err := f.Stat()
+	if err := errors.Join(err, f.Close()); err != nil || info.Mode() != 0o600 {
+		t.Errorf("%v, %v; want a private file", info, err)
+	}
+}
