@@ -28,6 +28,12 @@ func TestUp_RefusesMistakesWithoutACall(t *testing.T) {
 	for line, want := range map[string]string{
 		"sim":                                          "give CLUSTER and --image",
 		"Sim_1 --image i":                              "CLUSTER: ",
+		"Sim_1 -f D/shut.yaml":                         "Sim_1",
+		"sim --image i --container c":                  "cannot be combined with --container",
+		"sim --container c sleep 1":                    "put -- before a command",
+		"sim --container c --":                         "COMMAND is missing",
+		"sim --container c --memory 64MiB":             "--memory: a container needs",
+		"sim --container c --disk-size 1MiB":           "--disk-size: ",
 		"sim --image i.qcow2":                          "--image: ",
 		"sim --image i --count 0":                      "--count: ",
 		"sim --image i --memory 4GB":                   "--memory: ",

@@ -91,6 +91,7 @@ func TestContainer_IsAnOrdinaryGuest(t *testing.T) {
 			`^1234\n99 7\n/app\nfile image\n0\nown sort\n$`)
 		r.wantOf(g1, runs, 0, `^\./sleep 4711 /app\n$`)
 		r.wantOf(g1, `echo piped | ssh -x -o BatchMode=yes g2 'cat; hostname; id -u; exit 3'`, 3, `^piped\ng2\n1234\n$`)
+		r.wantOf(g1, `ssh g2 yes >/dev/full`, 255, `no space left`)
 		r.wantOf("root@"+g1, "id -u", 0, `^0\n$`)
 		local := r.writeForAll("local", []byte("copied"))
 		r.must(nil, "cp", local, "trial:/tmp/")

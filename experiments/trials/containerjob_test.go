@@ -1,6 +1,7 @@
 package trials
 
 import (
+	"context"
 	"errors"
 	"os"
 	"os/exec"
@@ -8,6 +9,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 
@@ -41,10 +43,12 @@ func (j containerJobs) begin(args ...string) (job *exec.Cmd, output func() strin
 	*j.last++
 	id, user, node := strconv.Itoa(*j.last), strconv.Itoa(nobody), filepath.Join(j.Dir, "nodes", "n1")
 	hook := func(args ...string) {
-		j.check(run(j.Context(), j.Fermata, append(args, "--job", id, "--config", node+"/agent.yaml")...))
+		args = append(args, "--job", id, "--config", node+"/agent.yaml")
+		j.check(run(context.WithoutCancel(j.Context()), j.Fermata, args...))
 	}
 	hook("job", "begin", "--user", user)
-	job = exec.CommandContext(j.Context(), "nsenter", append([]string{"-t", j.agentPID("n1"), "-n", "-S", user, "-G", user,
+	ctx, cancel := context.WithTimeout(j.Context(), 2*bootBudget)
+	job = exec.CommandContext(ctx, "nsenter", append([]string{"-t", j.agentPID("n1"), "-n", "-S", user, "-G", user,
 		j.Dir + "/fermata", "job", "run", "--job", id, "--interval", "never"}, args...)...)
 	job.Dir, job.Env = j.home, []string{
 		"PATH=/usr/bin:/bin", "FERMATA_JOBS_DIR=" + node + "/jobs",
@@ -54,6 +58,12 @@ func (j containerJobs) begin(args ...string) (job *exec.Cmd, output func() strin
 	j.check(err)
 	job.Stdout, job.Stderr = file, file
 	j.check(job.Start())
+	finish := sync.OnceFunc(func() {
+		_ = job.Wait() // the status says it
+		cancel()
+		hook("job", "end")
+	})
+	j.Cleanup(finish)
 	j.check(file.Close())
 	output = func() string {
 		all, err := os.ReadFile(file.Name())
@@ -62,9 +72,7 @@ func (j containerJobs) begin(args ...string) (job *exec.Cmd, output func() strin
 	}
 	return job, output, func(status int, patterns ...string) {
 		j.Helper()
-		_ = job.Wait() // the status says it
-		hook("job", "end")
-		if job.ProcessState.ExitCode() != status {
+		if finish(); job.ProcessState.ExitCode() != status {
 			j.Errorf("job %q: %v, want status %d:\n%s", args, job.ProcessState, status, output())
 		}
 		for _, pattern := range patterns {
@@ -104,7 +112,7 @@ until [ -e /tmp/go-on ]; do sleep 0.2; done; cat data >result; tail /dev/zero; e
 	args := []string{
 		"--key", "k", "--memory", "160MiB", "--container", image, "--in", "inputs", "--", "sh", "solve.sh", "a",
 	}
-	j.pauseAt("begun in", args, `^begun in /app with a and $`, "files of their own in inputs")
+	j.pauseAt("begun in", args, `^begun in /app with a and $`, "files of their own in inputs", "also copying solve.sh")
 	j.want(fault.Mismatch.ExitCode(), "only one has a COMMAND", args[:6]...)
 	j.pauseAt("restarted", append([]string{"--disk-size", "1GiB"}, args...), "changes to the containers have no effect")
 	j.writeImage("new")

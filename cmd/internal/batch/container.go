@@ -21,7 +21,6 @@ import (
 	"fermata/cmd/internal/attempt"
 	"fermata/cmd/internal/container"
 	"fermata/cmd/internal/container/plan"
-	"fermata/cmd/internal/results"
 	"fermata/cmd/internal/upspec"
 	"fermata/coordinator/spec"
 	"fermata/internal/atomicfile"
@@ -164,48 +163,15 @@ func (l initLines) Write(line []byte) (int, error) {
 // adaptTo makes a script run where the image's own program would. The files that it names are the user's, if there are
 // any, and else the image's.
 func (s *script) adaptTo(c *containers) {
-	if dir := c.now.Dir; dir != "" && !s.dirGiven {
-		s.WorkDir = dir
-		_, err := os.Lstat(s.Command[0])
-		if errors.Is(err, fs.ErrNotExist) && strings.Contains(s.Command[0], "/") && filepath.IsLocal(s.Command[0]) {
-			s.Command = append([]string{path.Join(dir, s.Command[0])}, s.Command[1:]...)
-		}
+	if c.now.Dir != "" && !s.dirGiven {
+		s.WorkDir = c.now.Dir
 	}
-	for _, word := range s.Command[1:] {
-		if _, value, isOption := strings.Cut(word, "="); isOption && s.leftBehind(word) == nil {
-			word = value
-		}
-		if info := s.leftBehind(word); info != nil && info.Mode().IsRegular() {
-			s.In = append(s.In, word)
-		}
+	program := s.Command[0]
+	if _, err := os.Lstat(program); errors.Is(err, fs.ErrNotExist) && path.IsAbs(s.WorkDir) &&
+		strings.Contains(program, "/") && filepath.IsLocal(program) {
+		s.Command = append([]string{path.Join(s.WorkDir, program)}, s.Command[1:]...)
 	}
-}
-
-// leftBehind describes a file below the current directory that is none of the inputs. It returns nil for other names.
-func (s *script) leftBehind(name string) fs.FileInfo {
-	info, err := os.Stat(name)
-	if err != nil || !filepath.IsLocal(name) || filepath.Clean(name) == "." ||
-		slices.ContainsFunc(s.In, func(input string) bool { return isBelow(input, name) || isBelow(name, input) }) {
-		return nil
-	}
-	return info
-}
-
-func isBelow(dir, name string) bool {
-	below, err := filepath.Rel(dir, name)
-	return err == nil && filepath.IsLocal(below)
-}
-
-// mentioned returns what the command seems to name, but is not copied: directories, and files in a line for a shell.
-// The image may have others of these names.
-func (s *script) mentioned() (names []string) {
-	separates := func(r rune) bool { return strings.ContainsRune(" \t\n;&|()<>=,`'\"", r) }
-	for name := range strings.FieldsFuncSeq(strings.Join(s.Command[1:], " "), separates) {
-		if s.leftBehind(name) != nil && !slices.Contains(names, name) {
-			names = append(names, name)
-		}
-	}
-	return names
+	s.TakeNamedFiles()
 }
 
 // began is called when the guests run. It fails if they are not what the job needs.
@@ -217,11 +183,8 @@ func (r *runner) began(c *containers, restarted bool) error {
 		return fault.Wrap(fault.ClassOf(c.unread), c.unread, "there is no checkpoint to continue")
 	case !restarted:
 		note = c.now
-		if r.script.Command != nil && r.script.mentioned() != nil {
-			r.env.Notice("the command mentions %s, which the guests do not get from you; --in copies it",
-				results.Names(r.script.mentioned()))
-		}
-	case note.Resolved == "":
+	case note.Resolved == "": // the job that has booted them had another directory
+		r.env.Notice("the guests continue from a checkpoint with its own image, which may not be this job's; %s", anew)
 		return nil
 	case note.Use != c.now.Use:
 		return fault.WithHint(

@@ -164,9 +164,6 @@ func lineWithKey(c *cobra.Command, key string, args, command []string) string {
 // prepareScript completes the job's script, and checks it against the specification.
 func (r *runner) prepareScript() (err error) {
 	s := &r.script
-	if r.containers != nil {
-		s.adaptTo(r.containers)
-	}
 	if s.WorkDir = strings.TrimPrefix(s.WorkDir, "~/"); s.WorkDir == "" || s.BootTime <= 0 {
 		return app.Usagef("--dir must not be empty, and --boot-time must be positive")
 	}
@@ -202,6 +199,9 @@ func (r *runner) prepareScript() (err error) {
 	}
 	if s.HostDir, err = os.Getwd(); err != nil {
 		return err
+	}
+	if r.containers != nil {
+		s.adaptTo(r.containers)
 	}
 	s.StateDir, s.Requeued, s.Poll = r.stateDir(), r.requeued, time.Second
 	s.Aside = "fermata-" + r.request.Key + ".conflicts"

@@ -142,10 +142,15 @@ func (o *operator) specToUp(ctx context.Context, f *upspec.Flags, described *pfl
 	if s, err = ReadSpec(o.Env, file, nil); err != nil {
 		return nil, err
 	}
-	if warnOfFiles(ctx, o.Env, s); len(args) > 0 {
-		s.Rename(args[0])
+	if warnOfFiles(ctx, o.Env, s); len(args) == 0 {
+		return s, nil
 	}
-	return s, nil
+	s.Rename(args[0])
+	renamed, err := s.Encode()
+	if err == nil {
+		_, err = spec.Decode("specification", renamed) // which checks the name
+	}
+	return s, err
 }
 
 // createAndStart leaves no cluster behind if the start fails, so that the operator can repeat the command.

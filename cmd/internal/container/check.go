@@ -14,13 +14,31 @@ import (
 	"fermata/protocol/text"
 )
 
-// Check says with which kernel and cache this machine starts containers, or why it cannot. It changes nothing.
-// allowed has the allowed_paths of this machine's agent, and is empty if there is none.
+// Check says with which kernel and cache this machine starts containers, or why it cannot. That is no error at a site
+// that has named no cache. allowed has the allowed_paths of this machine's agent, and is empty if there is none.
 func Check(ctx context.Context, configDir string, allowed []string, getenv func(string) string) (string, error) {
 	s, err := site.Read(configDir, "", getenv)
 	if err != nil {
 		return "", err
 	}
+	release, err := checkKernel(s)
+	shared, unnamed := s.CacheDir()
+	switch {
+	case unnamed != nil && err != nil:
+		return "not set up: they need a cache, and another kernel", nil
+	case unnamed != nil:
+		return "not set up: they need a cache; kernel " + text.Shown(release) + " will do", nil
+	case err != nil:
+		return "", err
+	}
+	if _, err := s.Programs(ctx); err != nil {
+		return "", err
+	}
+	return text.Shown(fmt.Sprintf("kernel %s, cache %s", release, shared)),
+		errors.Join(cache.CheckShared(shared), checkAllowed(shared, allowed))
+}
+
+func checkKernel(s site.Site) (release string, _ error) {
 	k, err := s.OpenKernel()
 	if err != nil {
 		return "", err
@@ -33,14 +51,7 @@ func Check(ctx context.Context, configDir string, allowed []string, getenv func(
 	if info, err := os.Stat(k.Path); err == nil && info.Mode()&0o004 == 0 {
 		return "", s.OtherKernel(fmt.Errorf("the users of jobs cannot read %s", text.Shown(k.Path)))
 	}
-	if _, err := s.Programs(ctx); err != nil {
-		return "", err
-	}
-	shared, err := s.CacheDir()
-	if err == nil {
-		err = errors.Join(cache.CheckShared(shared), checkAllowed(shared, allowed))
-	}
-	return text.Shown(fmt.Sprintf("kernel %s, cache %s", k.Release, shared)), err
+	return k.Release, nil
 }
 
 func checkAllowed(shared string, allowed []string) error {

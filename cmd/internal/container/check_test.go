@@ -21,6 +21,7 @@ func TestDoctor_NamesWhatContainersLack(t *testing.T) {
 		want string
 		mend func() error
 	}{
+		{"ok .*not set up.*another kernel", func() error { settings["cache"] = dir + "/cache"; return nil }},
 		{"warn.*/none: no such file", func() error { settings["kernel"] = mustrun.GuestDir(t) + "/vmlinuz"; return nil }},
 		{"warn.*fermata-init is neither", func() error {
 			build(t, "fermata/cmd/fermata-init", dir)
@@ -28,7 +29,6 @@ func TestDoctor_NamesWhatContainersLack(t *testing.T) {
 			return nil
 		}},
 		{"warn.*linked dynamically", func() error { delete(settings, "busybox"); return nil }},
-		{"warn.*no cache", func() error { settings["cache"] = dir + "/cache"; return nil }},
 		{"warn.*is missing", func() error {
 			return errors.Join(os.Mkdir(dir+"/cache", 0o700), os.WriteFile(dir+"/agent.yaml", []byte("name: n1"), 0o600))
 		}},

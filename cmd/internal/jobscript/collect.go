@@ -24,7 +24,7 @@ func (j Job) hasResultsAmongInputs() bool {
 	if err != nil || j.FollowLinks {
 		return len(copies) > 0
 	}
-	return slices.ContainsFunc(j.In, func(name string) bool {
+	return slices.ContainsFunc(slices.Concat(j.In, j.named), func(name string) bool {
 		input, err := filepath.EvalSymlinks(j.onHost(name))
 		return err == nil && j.placeOf(name) != "." &&
 			slices.ContainsFunc(copies, func(copied string) bool { return isWithin(input, filepath.Join(dir, copied)) })
@@ -78,7 +78,7 @@ func (r *run) collect(ctx context.Context, first Shell, history string) error {
 		},
 		Passes: passes, Out: r.Out, LinkLimit: r.LinkLimit, Replace: r.Replace, Unlisted: r.started.token == "",
 		HostDir: r.HostDir, Baseline: results.ParseBaseline(baseline), Aside: r.Aside,
-		Journal: r.journal(), History: history, Inputs: r.ownInputs(),
+		Journal: r.journal(), History: history, Inputs: r.replaceableInputs(),
 	}
 	shows := map[string]func(done, total int64){}
 	for _, g := range r.Guests {

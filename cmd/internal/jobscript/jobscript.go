@@ -66,6 +66,9 @@ type Job struct {
 	Stdout, Stderr io.Writer
 	Notice         func(format string, args ...any)
 	Poll           time.Duration // between two tries to log in
+
+	takesNamed bool     // see TakeNamedFiles
+	named      []string // the inputs that it has found
 }
 
 // Cluster gives access to the guests of an attempt.
@@ -173,6 +176,7 @@ func (r *run) begin(ctx context.Context, first Shell) error {
 		return err
 	}
 	r.Notice("guest %s is up; copying the inputs as soon as all guests are set up", r.Guests[0].Name)
+	r.explainNamedFiles()
 	if len(results.Copies(r.journal())) > 0 {
 		r.Notice("the script begins anew, but an earlier attempt has already copied results, which may be among the inputs")
 	}

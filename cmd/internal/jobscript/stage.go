@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -54,9 +55,9 @@ func (j Job) inGuest() (command []string, copied bool) {
 
 func (j Job) inputs() []string {
 	if _, copied := j.inGuest(); copied {
-		return append([]string{j.Command[0]}, j.In...)
+		return slices.Concat(j.Command[:1], j.In, j.named)
 	}
-	return j.In
+	return slices.Concat(j.In, j.named)
 }
 
 // Check finds the mistakes that would otherwise show only after the guests have booted.

@@ -126,7 +126,7 @@ func (j Job) inputsDigest() string {
 		}
 		return err == nil
 	}
-	for _, name := range j.In {
+	for _, name := range slices.Concat(j.In, j.named) {
 		if _, _ = fmt.Fprintf(sum, "%q", name); j.placeOf(name) == "." { // a hash never fails
 			continue
 		}

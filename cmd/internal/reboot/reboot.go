@@ -34,7 +34,7 @@ const (
 
 	bootIDScript = `cat /proc/sys/kernel/random/boot_id`
 	rebootScript = `PATH=$PATH:/usr/sbin:/sbin
-[ ! -e ` + plan.Init + ` ] || exec ` + plan.Commands + `/ssh root@localhost ` + plan.Commands + `/reboot
+[ ! -r ` + plan.Keys + ` ] || exec ` + plan.Commands + `/ssh root@localhost ` + plan.Commands + `/reboot
 [ "$(id -u)" = 0 ] || exec sudo -n reboot
 exec reboot`
 

@@ -16,6 +16,7 @@ import (
 	"fermata/cmd/internal/container/pid1/process"
 	"fermata/cmd/internal/container/pid1/sshd"
 	"fermata/cmd/internal/container/plan"
+	"fermata/protocol/login"
 	"fermata/protocol/text"
 )
 
@@ -34,6 +35,7 @@ type guest struct {
 	table   *process.Table
 	changes *os.File // the root of the writable disk, which no path leads to any more
 	users   users
+	keys    login.Keys
 	// forProgram has the signals that are passed on, because in other containers the program is the first process.
 	forProgram chan os.Signal
 }
@@ -67,18 +69,25 @@ func say(format string, args ...any) {
 
 // run returns the status with which the guest has to end, unless it stays.
 func (g *guest) run() (status int, over bool) {
-	if err := g.setUp(); err != nil {
+	err := g.setUp()
+	var logins *sshd.Server
+	if err == nil {
+		logins, err = sshd.Listen(sshd.Config{
+			Address: ":22", Keys: g.keys, Authorized: g.SSHKeys, Table: g.table, Identity: g.users.ofLogin,
+		})
+	}
+	if err != nil {
 		say("%v", err)
 		return notSetUp, true
 	}
 	var program *process.Process
-	var err error
 	if len(g.Command) > 0 {
 		if program, err = g.start(g.users.ofProgram(), g.Use == plan.Service, g.Command...); err != nil {
 			say("%v", err)
 			return process.StatusOf(err), true
 		}
 	}
+	go logins.Serve() // only now, so that a login proves the start of the program
 	if err := errors.Join(loadModules(g.LateModules), os.RemoveAll(plan.Modules)); err != nil {
 		say("%v", err)
 		return notSetUp, true
@@ -122,19 +131,13 @@ func (g *guest) setUp() error {
 	if err := errors.Join(raiseLimits(), takeConsole()); err != nil {
 		return err
 	}
+	g.keys = s.keys
 	if g.users, err = g.findUsers(s); err != nil {
 		return err
 	}
 	if err := g.runSetup(); err != nil {
 		return fmt.Errorf("user data: %w", err)
 	}
-	server, err := sshd.Listen(sshd.Config{
-		Address: ":22", Keys: s.keys, Authorized: g.SSHKeys, Table: g.table, Identity: g.users.ofLogin,
-	})
-	if err != nil {
-		return fmt.Errorf("serve logins: %w", err)
-	}
-	go server.Serve()
 	return nil
 }
 

@@ -125,7 +125,8 @@ func (r request) run() error {
 	if err != nil {
 		return err
 	}
-	if s.Stdout, s.Stderr = os.Stdout, os.Stderr; !r.noInput {
+	stdout, stderr := &output{to: os.Stdout, login: client}, &output{to: os.Stderr, login: client}
+	if s.Stdout, s.Stderr = stdout, stderr; !r.noInput {
 		s.Stdin = os.Stdin
 	}
 	if r.terminal && term.IsTerminal(0) {
@@ -147,10 +148,24 @@ func (r request) run() error {
 	if err != nil {
 		return err
 	}
-	if err := s.Wait(); !errors.Is(err, io.EOF) { // the command need not read all its input
-		return err
+	if err = s.Wait(); errors.Is(err, io.EOF) { // the command need not read all its input
+		err = nil
 	}
-	return nil
+	return cmp.Or(stdout.err, stderr.err, err)
+}
+
+// output ends the login if it fails, because the command would wait for it for ever.
+type output struct {
+	to    io.Writer
+	login io.Closer
+	err   error
+}
+
+func (o *output) Write(p []byte) (n int, err error) {
+	if n, o.err = o.to.Write(p); o.err != nil {
+		_ = o.login.Close() // o.err says why
+	}
+	return n, o.err
 }
 
 func (r request) logIn() (*ssh.Client, error) {

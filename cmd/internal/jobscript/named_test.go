@@ -1,0 +1,37 @@
+package jobscript
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestTakeNamedFiles(t *testing.T) {
+	top := t.TempDir()
+	err := os.MkdirAll(top+"/job/data", 0o700)
+	for _, name := range []string{"job/data/a", "job/own", "job/n=1", "job/old.out", "own"} {
+		err = errors.Join(err, os.WriteFile(top+"/"+name, nil, 0o600))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ in, command, want string }{
+		{"", "python|./own|n=1|.|..|/etc/passwd|--x=|old.out", "[./own n=1] []"},
+		{"", "./own|--input=data/a|own", "[data/a] []"},
+		{"TOP/job/data", "solve|data/a|data", "[] []"},
+		{"TOP/own", "solve|own", "[] []"},
+		{"", "sh|-c|cat <own; ls data|data", "[] [own data]"},
+		{".", "solve|own|../own|--config=TOP/job/own", "[] [../own TOP/job/own]"},
+	} {
+		j := Job{
+			HostDir: top + "/job", Out: []string{"*.out"}, In: strings.Fields(strings.ReplaceAll(c.in, "TOP", top)),
+			Command: strings.Split(strings.ReplaceAll(c.command, "TOP", top), "|"),
+		}
+		j.TakeNamedFiles()
+		if got := strings.ReplaceAll(fmt.Sprint(j.named, j.mentioned()), top, "TOP"); got != c.want {
+			t.Errorf("%s: %s, want %s", c.command, got, c.want)
+		}
+	}
+}
