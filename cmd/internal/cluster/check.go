@@ -20,8 +20,8 @@ func newClusterCheckCommand(o *operator) *cobra.Command {
 with all defaults, one entry for each guest, and absolute paths. The output is a
 valid specification. The command needs no coordinator and changes nothing.
 
-It warns of kernels and disk images on this machine that a node would refuse, and
-of containers whose file is missing.`,
+It warns of kernels and disk images on this machine that a node would refuse,
+and of containers whose file is missing.`,
 		Example: `  fermata cluster check -f configs/cluster.yaml
   fermata cluster check -f cluster.yaml -o json | jq '.guests[].memory'`,
 		Args: cobra.NoArgs,

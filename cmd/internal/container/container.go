@@ -43,9 +43,9 @@ one of these:
   docker-archive:PATH:TAG    the same for "docker save"
   docker://NAME              in a registry, with TLS unless it is on loopback
 
-A registry gets the credentials that Apptainer, Docker or Podman would use. A tag
-always needs the registry, but a cached NAME@sha256:DIGEST does not. That is the
-registry's digest, and not the one in the output, which is the image's ID.
+A registry gets the credentials that Apptainer, Docker or Podman would use. A
+tag always needs the registry, but a cached NAME@sha256:DIGEST does not. That is
+the registry's digest, and not the one in the output, which is the image's ID.
 
 The result goes to a cache: a directory of yours, or root's with the mode 1777.
 Each user has a private one in it. An image is converted only once, even if many

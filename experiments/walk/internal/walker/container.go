@@ -55,6 +55,7 @@ func (w *walker) buildSources(ctx context.Context) error {
 	}
 	path := w.rig.Path(kernelSource)
 	return errors.Join(w.removeSources(), os.Mkdir(filepath.Dir(path), 0o755),
+		os.MkdirAll(w.rig.Path("containers"), 0o755), // the cache, where a lab has it
 		os.Symlink(filepath.Join(w.GuestDir, "modules"), filepath.Join(filepath.Dir(path), "modules")),
 		os.WriteFile(path, fmt.Append(kernel, w.sources.edition), 0o644),
 		image.Write(ctx, w.rig.Path(imageSource), w.Program, w.sources.edition))
