@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"syscall"
 
 	"fermata/experiments/deb"
@@ -96,9 +95,11 @@ func (s *Site) replaceAgent(ctx context.Context, node, allowed string) (*exec.Cm
 	dir := filepath.Dir(s.jobsDir(node))
 	config := filepath.Join(dir, "agent.yaml")
 	old, oldErr := s.Lab.AgentPID(node)
-	plane, planeErr := s.Lab.DataPlanePID(node) // it keeps the namespaces
+	network, networkErr := os.Open(fmt.Sprintf("/proc/%d/ns/net", old)) // the data plane may end with its agent
+	mounts, mountsErr := os.Open(fmt.Sprintf("/proc/%d/ns/mnt", old))
+	defer func() { _, _ = network.Close(), mounts.Close() }() // the new agent has its copies
 	settings, err := os.ReadFile(config)
-	if err := errors.Join(oldErr, planeErr, err); err != nil {
+	if err := errors.Join(oldErr, networkErr, mountsErr, err); err != nil {
 		return nil, err
 	}
 	settings = fmt.Appendf(allowedPaths.ReplaceAll(settings, nil), "allowed_paths: [%q]\n", allowed)
@@ -117,8 +118,9 @@ func (s *Site) replaceAgent(ctx context.Context, node, allowed string) (*exec.Cm
 		return nil, err
 	}
 	defer func() { _ = log.Close() }() // the agent has its copy
-	agent := exec.Command("nsenter", slices.Concat([]string{"--net", "--mount", "--target", strconv.Itoa(plane)},
+	agent := exec.Command("nsenter", slices.Concat([]string{"--net=/proc/self/fd/3", "--mount=/proc/self/fd/4"},
 		labrun.Tied(), []string{s.Lab.Fermata, "agent", "--config", config, "--destroy-on-sigint"})...)
+	agent.ExtraFiles = []*os.File{network, mounts}
 	agent.Stderr, agent.SysProcAttr = log, &syscall.SysProcAttr{Setsid: true}
 	return agent, agent.Start()
 }
