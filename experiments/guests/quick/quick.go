@@ -19,6 +19,7 @@ import (
 
 	"fermata/experiments/deb"
 	"fermata/experiments/guests"
+	"fermata/experiments/internal/gobuild"
 )
 
 //go:embed init
@@ -117,9 +118,7 @@ func (im Image) write(ctx context.Context, guestDir, root string) error {
 	}
 	access := Program{Name: "access", Package: "fermata/experiments/guests/quick/access"}
 	for _, p := range append([]Program{access}, im.Programs...) {
-		// Unlike "go build", "go run" keeps the linked binary in the build cache.
-		if _, err := deb.Output(ctx, "", "env", "CGO_ENABLED=0", "go", "run", "-trimpath", "-ldflags=-s -w",
-			"-exec", "cp", p.Package, filepath.Join(root, "bin", p.Name)); err != nil {
+		if err := gobuild.Static(ctx, p.Package, filepath.Join(root, "bin", p.Name)); err != nil {
 			return err
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
 	"fermata/experiments/deb"
+	"fermata/experiments/internal/gobuild"
 )
 
 // Provide builds fermata-init beside a binary of fermata. It returns the variable, as NAME=VALUE, with which that
@@ -24,9 +25,7 @@ func Provide(ctx context.Context, fermata, guestDir string) (variable string, _ 
 	kernel, err := filepath.Abs(filepath.Join(guestDir, "vmlinuz"))
 	program := filepath.Join(filepath.Dir(fermata), "fermata-init")
 	if _, missing := os.Stat(program); err == nil && missing != nil {
-		// Unlike "go build", "go run" keeps the linked binary in the build cache.
-		_, err = deb.Output(ctx, "", "env", "CGO_ENABLED=0", "go", "run", "-trimpath", "-ldflags=-s -w", "-exec", "cp",
-			"fermata/cmd/fermata-init", program)
+		err = gobuild.Static(ctx, "fermata/cmd/fermata-init", program)
 	}
 	return "FERMATA_CONTAINER_KERNEL=" + kernel, err
 }

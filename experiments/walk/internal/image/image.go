@@ -11,17 +11,14 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
-	"fermata/experiments/deb"
 	"fermata/experiments/internal/containers"
+	"fermata/experiments/internal/gobuild"
 	"fermata/experiments/walk/internal/image/content"
 )
 
 // BuildProgram compiles the program, and writes it to a path.
 func BuildProgram(ctx context.Context, path string) error {
-	// Unlike "go build", "go run" keeps the linked binary in the build cache.
-	_, err := deb.Output(ctx, "", "env", "CGO_ENABLED=0", "go", "run", "-trimpath", "-ldflags=-s -w", "-exec", "cp",
-		"fermata/experiments/walk/internal/image/program", path)
-	return err
+	return gobuild.Static(ctx, "fermata/experiments/walk/internal/image/program", path)
 }
 
 // layer holds files by their paths in the guest.
