@@ -45,13 +45,13 @@ func Resolve(ctx context.Context, op *verb.Operator, s *spec.Spec, use plan.Use)
 	if r.programs, err = r.site.Programs(ctx); err != nil {
 		return out, err
 	}
-	boots := map[string]boot{} // guests of one entry share theirs
+	boots := map[string]boot{} // equal guests share theirs
 	for i := range s.Guests {
 		g := &s.Guests[i]
 		if g.Container == nil {
 			continue
 		}
-		key := fmt.Sprintf("%p %q", g.Container, g.Kernel)
+		key := fmt.Sprintf("%#v %#v %q", *g.Container, *g.CloudInit, g.Kernel)
 		b, made := boots[key]
 		if !made {
 			if b, err = r.prepare(ctx, g); err != nil {
