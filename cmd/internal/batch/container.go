@@ -176,7 +176,6 @@ func (s *script) adaptTo(c *containers) {
 
 // began is called when the guests run. It fails if they are not what the job needs.
 func (r *runner) began(c *containers, restarted bool) error {
-	const anew = "to begin anew, submit a job with --fresh"
 	note := c.before
 	switch {
 	case !restarted && c.unread != nil:

@@ -10,6 +10,8 @@ import (
 	"fermata/coordinator/spec"
 )
 
+const anew = "to begin anew, submit a job with --fresh"
+
 // stateDir returns the directory, below the current one, in which the attempts of a job leave notes for each other.
 // It exists only if there are any.
 func (r *runner) stateDir() string { return ".fermata-" + r.request.Key }
@@ -23,7 +25,7 @@ func (r *runner) firstAllocation() spec.Allocation {
 	data, err := os.ReadFile(r.allocationFile())
 	if err == nil && !r.request.Fresh && json.Unmarshal(data, &first) == nil {
 		if first != r.allocation {
-			r.env.Notice("the guests keep the size and number of their first attempt; to begin anew, submit a job with --fresh")
+			r.env.Notice("the guests keep the size and number of their first attempt; %s", anew)
 		}
 		return first
 	}

@@ -41,7 +41,7 @@ func (d *baseDir) put(ctx context.Context, f basefile.File, fill func(io.WriterA
 	case present:
 		err = d.keep(ctx, path, f)
 	case err == nil:
-		err = os.Chmod(path, 0o400) // only now, because the next import must be able to reuse a temporary file
+		err = os.Chmod(path, 0o400) // only now, because the next import opens a leftover .part for writing
 	}
 	if err == nil {
 		d.files = append(d.files, view.OfImportedBase(f, path, present))

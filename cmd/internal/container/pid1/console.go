@@ -38,12 +38,7 @@ func (g *guest) start(as process.Identity, interactive bool, args ...string) (*p
 	}
 	c := process.Command{Args: args, As: as, Files: [3]*os.File{port, port, port}, Terminal: process.Foreground}
 	if !interactive {
-		null, err := os.Open(os.DevNull)
-		if err != nil {
-			return nil, err
-		}
-		defer func() { _ = null.Close() }() // only read
-		c.Files[0], c.Terminal = null, process.NoTerminal
+		c.Files[0], c.Terminal = nil, process.NoTerminal
 	}
 	return g.table.Start(c)
 }

@@ -173,12 +173,7 @@ func (g *guest) runSetup() error {
 func (g *guest) serveAgent() {
 	a := agent.New(agent.Config{
 		Start: func(args []string) (*process.Process, error) {
-			null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
-			if err != nil {
-				return nil, err
-			}
-			defer func() { _ = null.Close() }() // it has no content
-			return g.table.Start(process.Command{Args: args, As: g.users.ofProgram(), Files: [3]*os.File{null, null, null}})
+			return g.table.Start(process.Command{Args: args, As: g.users.ofProgram()})
 		},
 		Disks: func() ([]*os.File, error) { return writableDisks(g.changes) },
 	})

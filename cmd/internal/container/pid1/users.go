@@ -114,10 +114,7 @@ exec ` + plan.Tools + `/cat /proc/self/environ`
 
 // apptainerEnv returns the environment after the image's scripts, which may be written for bash.
 func (g *guest) apptainerEnv(id process.Identity) (env []string, err error) {
-	shell := "/bin/bash"
-	if !process.IsProgram(shell) {
-		shell = plan.Tools + "/sh"
-	}
+	shell := process.Shell("/bin/bash")
 	var files [3]*os.File
 	for i := range files {
 		fd, err := unix.MemfdCreate("stream", unix.MFD_CLOEXEC)

@@ -17,7 +17,7 @@ const blockBytes = 4096
 
 const (
 	bufferBytes = 1 << 20
-	// writebackBytes is how much is written before the disk is told to begin.
+	// writebackBytes is how much we write before we ask the kernel to start writing it to the disk.
 	writebackBytes = 16 << 20
 )
 

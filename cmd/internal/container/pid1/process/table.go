@@ -14,6 +14,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/cmd/internal/container/plan"
 )
 
 // The statuses of a program that could not be started, as in a shell.
@@ -78,7 +80,7 @@ const (
 type Command struct {
 	Args     []string // a name without a slash is looked up in the PATH of As
 	As       Identity
-	Files    [3]*os.File
+	Files    [3]*os.File // nil: /dev/null
 	Terminal Terminal
 }
 
@@ -103,6 +105,12 @@ func (t *Table) Start(c Command) (*Process, error) {
 		Ctty: 1,
 	}}
 	for _, f := range c.Files {
+		if f == nil {
+			if f, err = os.OpenFile(os.DevNull, os.O_RDWR, 0); err != nil {
+				return nil, err
+			}
+			defer func() { _ = f.Close() }() // it has no content
+		}
 		attributes.Files = append(attributes.Files, f.Fd())
 	}
 	if c.Terminal == Foreground { // which takes our descriptor, and not the child's
@@ -153,6 +161,16 @@ func (id Identity) Find(name string) (string, error) {
 func IsProgram(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.Mode().IsRegular() && info.Mode()&0o111 != 0
+}
+
+// Shell returns the first of some shells that the image has, or else ours.
+func Shell(wanted ...string) string {
+	for _, shell := range wanted {
+		if IsProgram(shell) {
+			return shell
+		}
+	}
+	return plan.Tools + "/sh"
 }
 
 // Done is closed when the process has ended.

@@ -55,9 +55,9 @@ func (s *session) take(request *ssh.Request) (args []string, ok bool) {
 	hasText, idle := ssh.Unmarshal(request.Payload, &payload) == nil, s.program == nil
 	switch {
 	case request.Type == "shell" && idle:
-		return []string{firstOf("/bin/bash", "/bin/sh")}, true
+		return []string{process.Shell("/bin/bash", "/bin/sh")}, true
 	case request.Type == "exec" && idle && hasText:
-		shell := firstOf("/bin/sh")
+		shell := process.Shell("/bin/sh")
 		return []string{shell, "-c", aliases(shell, s.as) + payload.Text}, true
 	case request.Type == "subsystem" && idle && payload.Text == "sftp":
 		return []string{"/proc/self/exe", FilesArgument}, true
@@ -72,16 +72,6 @@ func (s *session) take(request *ssh.Request) (args []string, ok bool) {
 		return nil, ssh.Unmarshal(request.Payload, &to) == nil && s.terminal.resize(to) == nil
 	}
 	return nil, false
-}
-
-// firstOf returns the first of some shells that the image has, or else ours.
-func firstOf(shells ...string) string {
-	for _, shell := range shells {
-		if process.IsProgram(shell) {
-			return shell
-		}
-	}
-	return plan.Tools + "/sh"
 }
 
 // aliases returns a line that makes our BusyBox run the image's programs. It would prefer its own of the same name,
