@@ -31,6 +31,8 @@ func (s *session) noteHashed(g *guestCut, kind string) func(leaf object.ID, page
 	switch {
 	case !slices.ContainsFunc(s.guests, (*guestCut).hasDisks) && len(s.referred) == 0:
 		return nil
+	case kind == storage.KindDiskMap: // it is on no disk, and a short one equals a page that holds a small number
+		return nil
 	case kind != storage.KindMemory:
 		return func(leaf object.ID, pages []object.ID) {
 			if !s.disks.Has(leaf) {
