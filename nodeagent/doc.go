@@ -35,6 +35,7 @@
 //	journal     stores the node's promises
 //	admission   records which batch jobs may have guests here
 //	observe     turns the agent's work into metrics and spans
+//	crew        (internal) works on several guests at once, and keeps their errors apart
 //	account     looks up users
 //	cgroup      moves processes into control groups
 //	gatewayctl  (internal) carries resets and counts between gateways and the agent

@@ -7,12 +7,12 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
 	"fermata/imageio/manifest"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/crew"
 	"fermata/nodeagent/journal"
 	"fermata/nodeagent/rewind"
 	"fermata/nodeagent/storage"
@@ -120,7 +120,7 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	if err := k.beginIncarnation(ctx, c, req); err != nil {
 		return err
 	}
-	g, gctx := errgroup.WithContext(ctx)
+	g, gctx := crew.New(ctx)
 	for _, b := range builders {
 		b.reader, b.packs, b.loading, b.secret = source.Reader, req.Packs, loading, req.LoginSecret
 		g.Go(func() error {

@@ -6,12 +6,12 @@ import (
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
+	"fermata/nodeagent/internal/crew"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -25,7 +25,7 @@ import (
 func (b *builder) placeDisks(ctx context.Context) ([]qemu.Disk, error) {
 	b.guest.Bases.Load(nil) // a faster way that has failed may have left some
 	disks := make([]qemu.Disk, len(b.guest.Spec.Disks))
-	g, ctx := errgroup.WithContext(ctx)
+	g, ctx := crew.New(ctx)
 	for i, spec := range b.guest.Spec.Disks {
 		g.Go(func() (err error) {
 			if disks[i], err = b.placeDisk(ctx, spec); err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"fermata/nodeagent/filler"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/crew"
 	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/journal"
 	"fermata/nodeagent/rewind"
@@ -148,7 +149,7 @@ func (k *Keeper) checkInPlace(
 	}
 	defer sentry.Hurry(c.Dirs()...).End() // the monitor of a guest that a fault slows down would hold up the rollback
 	all := k.surveyAll(ctx, c, req, source, nil)
-	group, ctx := errgroup.WithContext(ctx)
+	group, ctx := crew.New(ctx)
 	for i, e := range all {
 		if e.kept == nil {
 			continue

@@ -9,11 +9,11 @@ import (
 	"io/fs"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"fermata/imageio/extent"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/crew"
 	"fermata/nodeagent/journal"
 	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
@@ -66,7 +66,7 @@ func (k *Keeper) Recover(ctx context.Context) error {
 			return err
 		}
 	}
-	g, gctx := errgroup.WithContext(ctx)
+	g, gctx := crew.New(ctx)
 	g.SetLimit(attachWidth)
 	for _, rec := range guests {
 		g.Go(func() error {

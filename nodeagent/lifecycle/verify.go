@@ -6,10 +6,9 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"golang.org/x/sync/errgroup"
-
 	"fermata/imageio/extent"
 	"fermata/imageio/repository"
+	"fermata/nodeagent/internal/crew"
 	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/rewind"
 	"fermata/nodeagent/storage"
@@ -55,7 +54,7 @@ func (k *Keeper) checkImages(
 	done := storage.NewMeter(total, func(done, total uint64) {
 		updates.send(&api.CreateGuestsUpdate{DoneBytes: done, TotalBytes: total})
 	})
-	g, gctx := errgroup.WithContext(ctx)
+	g, gctx := crew.New(ctx)
 	for i, image := range images {
 		g.Go(func() error {
 			for _, o := range image.GetObjects() {

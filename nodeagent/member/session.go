@@ -7,14 +7,13 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"fermata/imageio/basefile"
 	"fermata/imageio/extent"
 	"fermata/imageio/overlap"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/crew"
 	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/sentry"
 	"fermata/protocol/api"
@@ -108,7 +107,7 @@ type recordedFrames struct {
 // each runs f for all guests concurrently. After the first error it cancels the other calls. It
 // returns that error, with the step and the name of the guest.
 func (s *session) each(ctx context.Context, step string, f func(context.Context, *guestCut) error) error {
-	group, ctx := errgroup.WithContext(ctx)
+	group, ctx := crew.New(ctx)
 	for _, g := range s.guests {
 		group.Go(func() error {
 			err := f(ctx, g)

@@ -16,6 +16,8 @@ var saidOnce = []struct {
 	{"nodeagent/", `Setsid|signal\.Ignore|hclog\.New\(`, "nodeagent/internal/helperproc", map[string]string{
 		"nodeagent/internal/helperproc/helperproc.go": "is the implementation",
 	}},
+	{"nodeagent/member/", `errgroup\.WithContext`, "nodeagent/internal/crew", nil},
+	{"nodeagent/lifecycle/", `errgroup\.WithContext`, "nodeagent/internal/crew", nil},
 	{"", `"/proc/([^"]*/)?mount(s|info)"|/etc/mtab`, "github.com/moby/sys/mountinfo", map[string]string{
 		"vmm/qemu/blockdev/storage.go": "gives the table of another process to the library",
 	}},
