@@ -231,32 +231,7 @@ func (c *checkpoint) run(ctx context.Context) (*api.Event, error) {
 	if c.req.GetTransient() {
 		return c.takeBestLevel(ctx)
 	}
-	for {
-		result, err := c.take(ctx)
-		// Asking a node that cannot be reached would only delay the error.
-		if err == nil || fault.ClassOf(err) == fault.Unavailable || !c.spoiltByPowerOff(ctx) {
-			return result, err
-		}
-		c.Logger.Info("a guest has powered off during a checkpoint; taking it again", "cluster", c.cluster.Name, "error", err)
-	}
-}
-
-// spoiltByPowerOff reports whether a round that has failed is over, and another guest has powered off since it
-// was planned. That may have been the last chance for a checkpoint, for example at the time limit of a job.
-func (c *checkpoint) spoiltByPowerOff(ctx context.Context) bool {
-	if len(c.cluster.Assignments) < 2 || ctx.Err() != nil {
-		return false
-	}
-	if _, runs, err := c.lookUp(ctx, c.cluster.Name); runs || err != nil {
-		return false
-	}
-	off, err := c.Status.PoweredOff(ctx, c.cluster.Name)
-	if err != nil || off <= c.off {
-		return false
-	}
-	c.off = off
-	earlier, err := c.earlier(ctx) // the round may have been committed after all
-	return err == nil && earlier == nil
+	return c.takeStable(ctx)
 }
 
 // take takes the checkpoint in a round of its own.

@@ -53,7 +53,7 @@ func (c *checkpoint) takeBestLevel(ctx context.Context) (*api.Event, error) {
 		}
 	}
 	if errors.Is(err, ErrDirect) {
-		result, directErr := c.take(ctx)
+		result, directErr := c.takeStable(ctx)
 		if done := result.GetCheckpoint(); done != nil {
 			done.Warnings = append(done.Warnings, "it is a stable one: "+text.OneLine(errors.Unwrap(err)))
 		}

@@ -1,0 +1,40 @@
+package trials
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"fermata/protocol/failpoint"
+	"fermata/protocol/wait/waittest"
+)
+
+// TestCheckpoint_BesideACompaction compacts the packs that the round of a final checkpoint is about to reuse.
+func TestCheckpoint_BesideACompaction(t *testing.T) {
+	r := newFinishingRig(t)
+	r.checkpoint()
+	r.checkpoint()
+
+	held := filepath.Join(r.Dir, "held")
+	r.arm("n1", fmt.Sprintf("%s=hold(%s)@1", failpoint.AgentBeforePersist, held))
+	var taken struct {
+		ID    string
+		Final bool
+	}
+	during := make(chan error, 1)
+	go func() {
+		during <- r.Command(r.Context(), r.Output(), &taken, "checkpoint", r.cluster, "--then", "stop", "-o", "json")
+	}()
+	waittest.Until(r, stepBudget, "the round", func() bool { _, err := os.Stat(held); return err == nil })
+	r.must(nil, "repo", "prune", "--keep-last", "1", "--compact-below", "0.99")
+	r.check(os.Remove(held))
+	r.check(<-during)
+	if taken.ID != r.cluster+"@5" || !taken.Final {
+		t.Errorf("took %+v, want a final checkpoint from the second round after the compaction began", taken)
+	}
+
+	r.must(nil, "repo", "check", "--read-data")
+	r.must(nil, "restart", r.cluster)
+	r.wantOff("")
+}
