@@ -144,6 +144,7 @@ func Parse(src Source) (*File, error) {
 	if e := top["may-end"]; e.Given() {
 		f.MayEnd = new(p.target(e, p.names(e), false, false))
 	}
+	p.warnOfUnseenLoads(f)
 	f.targets, f.Warnings = p.targets, p.warnings
 	if p.Count == 0 {
 		p.contradictions(f, top)

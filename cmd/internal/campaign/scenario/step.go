@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"cmp"
+	"fmt"
 	"regexp"
 	"strings"
 	"time"
@@ -54,6 +55,16 @@ func (p *parser) steps(of entry, moreKeys string, timeout time.Duration) (steps 
 		steps = append(steps, p.step(item, moreKeys, timeout, true))
 	}
 	return steps
+}
+
+// warnOfUnseenLoads notes the typed loads of which nothing has to be seen for a pass.
+func (p *parser) warnOfUnseenLoads(f *File) {
+	for _, s := range f.Load {
+		if s.Type != "" && s.Expect == nil && len(f.Sometimes) == 0 {
+			p.warnings = append(p.warnings, fmt.Sprintf(`%s:%d: nothing proves that this load is at work; `+
+				`add "expect", or one of its lines to "sometimes"`, f.Path, s.Line))
+		}
+	}
 }
 
 // step reads a step. probes says whether its target may name probes.

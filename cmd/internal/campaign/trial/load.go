@@ -3,9 +3,7 @@ package trial
 import (
 	"cmp"
 	"context"
-	"regexp"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -79,26 +77,6 @@ func (v *visit) recordLoad(s scenario.Step, r result, l verdict.Load) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.facts.Loads = append(v.facts.Loads, l)
-}
-
-// lookForTypos notices a load that expects no answer, but has had that of a shell which does not know its command.
-func (v *visit) lookForTypos(ctx context.Context) {
-	for _, s := range v.File.Load {
-		words := strings.Fields(s.Type)
-		if len(words) == 0 || s.Expect != nil {
-			continue
-		}
-		unknown := regexp.MustCompile(`(^|: )` + regexp.QuoteMeta(words[0]) + `: ((command )?not found|No such file)`)
-		// What cannot be read shows no mistake.
-		follows := map[string]bool{} // by guest: the next line follows the echo
-		_ = v.eachLine(ctx, func(guest, line string) {
-			if follows[guest] && unknown.MatchString(line) {
-				v.doubt(verdict.Describe("load", s.Name, guest, "the console shows "+verdict.Quote(line)))
-			}
-			echo, _, _ := strings.Cut(scenario.Expand(s.Type, v.varsOf(guest)), "\n")
-			follows[guest] = strings.HasSuffix(line, echo) || follows[guest] && (line == "" || line[0] == '[') // [1] 42
-		})
-	}
 }
 
 // forbidInLoad does the steps of the load that only forbid a line. They look at all that was shown while it ran.

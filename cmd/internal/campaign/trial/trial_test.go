@@ -213,6 +213,19 @@ func TestTypedLoad_IsNotOneThatTheShellRefuses(t *testing.T) {
 	w.print("a", "sh: echo: not found\n")
 	w.want(pass, "", passes+typed+"load: [{in: a, type: echo 42}]", flip)
 	newWorld(t).want(open, "ehco: not found", passes+typed+"load: [{in: a, type: ehco 42}]", flip)
+	for shown, want := range map[string]outcome.Verdict{
+		"# work 42\n-bash: wrte: command not found\n":                       open,
+		"# work 42\n[1] 7\n/bin/sh: 1: ./writer: Permission denied\n":       open,
+		"# work 42\nsh: syntax error: unexpected \"done\"\n":                open,
+		"# work 42\nnohup: failed to run command 'wrte': No such file\n":    open,
+		"debian login: work 42\n":                                           open,
+		"# work 42\nrm: cannot remove 'old': No such file or directory\n":   pass,
+		"# work 42\nwriting\nsh: ./writer: not found, after a disk error\n": pass,
+	} {
+		w, reason := newWorld(t), map[outcome.Verdict]string{open: "the console shows"}
+		w.print("a", shown)
+		w.want(want, reason[want], passes+typed+"load: [{in: a, type: work 42}]", flip)
+	}
 }
 
 func TestUntilCut_LooksForForbiddenLines(t *testing.T) {

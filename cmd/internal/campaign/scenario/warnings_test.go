@@ -19,3 +19,16 @@ func TestParse_WarnsOfTypographicQuotes(t *testing.T) {
 		}
 	}
 }
+
+func TestParse_WarnsOfALoadThatNeedNotBeSeen(t *testing.T) {
+	for line, want := range map[string]int{
+		"load: [{type: work}]":                       1,
+		"load: [{type: work, expect: done}]":         0,
+		"load: [{type: work}]\nsometimes: [working]": 0,
+	} {
+		got := parse(t, checks+line+"\nduration: 1s").Warnings
+		if len(got) != want || want > 0 && !strings.HasPrefix(got[0], "f.yaml:2: nothing proves") {
+			t.Errorf("%s: %q, want %d warnings", line, got, want)
+		}
+	}
+}
