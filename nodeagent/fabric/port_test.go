@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"slices"
 	"testing"
 	"time"
 
@@ -297,14 +298,19 @@ func TestPort_DetachUnblocksEverybody(t *testing.T) {
 	n.attach(2, 0, false)
 }
 
-// openFiles returns the number of files that this process has open.
-func openFiles(t *testing.T) int {
+// openFiles returns the files that this process has open, as their descriptors and what they refer to.
+func openFiles(t *testing.T) (open []string) {
 	t.Helper()
 	files, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
 		t.Fatal(err)
 	}
-	return len(files)
+	for _, f := range files {
+		if target, err := os.Readlink("/proc/self/fd/" + f.Name()); err == nil { // that of the directory is closed
+			open = append(open, f.Name()+" "+target)
+		}
+	}
+	return open
 }
 
 func TestAttach_Refuses(t *testing.T) {
@@ -334,8 +340,9 @@ func TestAttach_Refuses(t *testing.T) {
 			if _, err := cfg.FabricEnd.Write([]byte("x")); !errors.Is(err, os.ErrClosed) {
 				t.Errorf("fabric end after a failed attach: %v, want it closed", err)
 			}
-			if after := openFiles(t); after != before {
-				t.Errorf("%d files are open after a failed attach, want %d as before", after, before)
+			wasOpen := func(file string) bool { return slices.Contains(before, file) } // finalizers may close some
+			if left := slices.DeleteFunc(openFiles(t), wasOpen); len(left) > 0 {
+				t.Errorf("a failed attach has left %q open", left)
 			}
 		})
 	}
