@@ -49,3 +49,23 @@ func TestRounds_GuestIsResumedWhateverEndsTheCutOfAnother(t *testing.T) {
 		})
 	}
 }
+
+func TestRounds_GuestThatFailsAfterPrepareIsNotResumed(t *testing.T) {
+	b := newRig(t, 2)
+	failing := b.machines[0]
+	failing.onSave = func(context.Context) error {
+		failing.failed.Store(true)
+		return vmm.ErrNotStopped
+	}
+	failing.onContinue = func(context.Context) error {
+		t.Error("the guest that has failed was resumed")
+		return nil
+	}
+	if err := b.cut(2, stepBudget); err == nil {
+		t.Error("the cut succeeded")
+	}
+	b.finish(2, false)
+	if status := b.status(1); status != vmm.StatusRunning {
+		t.Errorf("the bystander is %s after the round", status)
+	}
+}

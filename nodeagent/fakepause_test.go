@@ -17,5 +17,8 @@ func (m *fakeMachine) StillPaused(ctx context.Context) (bool, error) {
 
 func (m *fakeMachine) CaptureDevices(ctx context.Context) (devstate.Captured, error) {
 	state, err := m.SaveDevices(ctx)
-	return func(context.Context) ([]byte, error) { return state, nil }, err
+	if err != nil {
+		return nil, err
+	}
+	return func(context.Context) ([]byte, error) { return state, nil }, nil
 }

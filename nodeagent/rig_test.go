@@ -119,7 +119,12 @@ func (m *fakeMachine) Status(ctx context.Context) (vmm.Status, error) {
 	return m.Fake.Status(ctx)
 }
 
-func (m *fakeMachine) Failure(context.Context) (string, error) { return "its kernel panicked", nil }
+func (m *fakeMachine) Failure(context.Context) (string, error) {
+	if m.failed.Load() {
+		return "its kernel panicked", nil
+	}
+	return "", nil
+}
 
 // Trackable always fails: the machine is this process, which cannot trace itself.
 func (m *fakeMachine) Trackable(context.Context) error { return vmm.ErrUntrackable }

@@ -2,7 +2,6 @@ package member
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"fermata/nodeagent/sentry"
@@ -45,14 +44,20 @@ func (s *session) guard(ctx context.Context, g *guestCut) error {
 	return s.node.Watchdog.Hold(g.Machine.State().WatchdogPath, conn, s.budget+watchdogSlack)
 }
 
-// endPause resumes a guest, unless a fault holds it. Its errors are those of vmm.Machine.Continue.
+// endPause resumes a guest, unless a fault holds it or it has failed. Its errors are those of vmm.Machine.Continue.
 func (s *session) endPause(ctx context.Context, g *guestCut) error {
-	if !g.struck {
-		return s.node.Host.Continue(ctx, g.Guest)
+	if g.struck {
+		status, err := g.Machine.Status(ctx)
+		if err == nil && status == vmm.StatusRunning { // its sentry resumes it if the cut has outlasted the fault by far
+			return vmm.ErrRan
+		}
+		return err
 	}
-	// Its sentry resumes it if the cut has outlasted the fault by far.
-	if status, err := g.Machine.Status(ctx); err != nil || status == vmm.StatusRunning {
-		return errors.Join(vmm.ErrRan, err)
+	// One that was not saved may have failed since prepare. QEMU would refuse to resume it, or hide its panic.
+	if g.devices == nil {
+		if failure, err := g.Machine.Failure(ctx); err == nil && failure != "" {
+			return nil
+		}
 	}
-	return nil
+	return s.node.Host.Continue(ctx, g.Guest)
 }
