@@ -31,6 +31,23 @@ func TestCheckpoint_IsTakenAgainOnlyForAMissingPack(t *testing.T) {
 			if rounds := l.agents["n1"].Calls(coordinatortest.Persist); fault.ClassOf(err) != tt.want || rounds != tt.rounds {
 				t.Errorf("%v after %d rounds, want class %s after %d", err, rounds, tt.want, tt.rounds)
 			}
+			stored, err := l.store.Cluster(t.Context(), "web")
+			if k := stored.Checkpoints; err != nil || k.Full.Mean != 0 || k.Incremental.Mean != 0 {
+				t.Errorf("%+v, %v; want no estimate from spoilt rounds", k, err)
+			}
 		})
+	}
+}
+
+func TestTransient_ThatWentToTheRepositoryIsNotRepeated(t *testing.T) {
+	l := newRig(t, "n1", "n2")
+	l.useTiers()
+	c := l.ready(0)
+	c.running("web", "a", "b")
+	for range 2 { // the answer to the first request may be lost
+		taken, err := c.thenStop(t.Context(), &api.CheckpointRequest{RequestId: "last", Transient: true})
+		if err != nil || !taken.GetFinal() || len(l.committed("web")) != 1 {
+			t.Fatalf("%v, %v; want one final checkpoint in the repository", taken, err)
+		}
 	}
 }

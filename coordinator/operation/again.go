@@ -31,10 +31,11 @@ func (c *checkpoint) takeStable(ctx context.Context) (*api.Event, error) {
 		if why == "" {
 			return result, err
 		}
-		if earlier, unknown := c.earlier(ctx); earlier != nil || unknown != nil { // it may be committed after all
+		if earlier, unknown := c.earlierStable(ctx); earlier != nil || unknown != nil { // it may be committed after all
 			return result, err
 		}
 		c.Logger.Info("taking a checkpoint again", "cluster", c.cluster.Name, "reason", why, "error", err)
+		c.asked, c.repeated = c.Clock.Now(), true
 	}
 }
 

@@ -31,7 +31,7 @@ type checkpoint struct {
 	req      *api.CheckpointRequest
 	progress Progress
 	begun    time.Time
-	asked    time.Time // the same moment by Config.Clock
+	asked    time.Time // the same moment by Config.Clock, or when it was begun again
 
 	// Set by plan.
 	first    *api.Checkpoint // result of the same request, if it was repeated; nil: none
@@ -46,7 +46,8 @@ type checkpoint struct {
 	full     bool   // it reads everything, as far as the coordinator knows
 	estimate store.Estimate
 
-	routine bool // it is a transient one that no operator has asked for
+	repeated bool // a round has been spoilt, so the next may read any share of the guests, and is no measure
+	routine  bool // it is a transient one that no operator has asked for
 
 	stay *rounds.Stay // makes its rounds final ones; may be nil
 
@@ -174,7 +175,10 @@ func (c *checkpoint) checkTime() error {
 // taken adds this checkpoint to what is known about those of its cluster.
 func (c *checkpoint) taken(k store.Checkpoints) store.Checkpoints {
 	cost := c.Clock.Since(c.asked)
-	k = k.Taken(c.asked, cost).Measured(c.full && !c.spared.Load(), cost)
+	if k = k.Taken(c.asked, cost); c.repeated {
+		return k
+	}
+	k = k.Measured(c.full && !c.spared.Load(), cost)
 	if c.stay != nil { // it says nothing about the work that running guests lose
 		return k
 	}
@@ -193,11 +197,16 @@ func (c *checkpoint) checkImage(image *api.NodeImage) error {
 // earlier returns the checkpoint that the same request has already produced, if its answer
 // was lost. For that, the outcome of every earlier round must be known.
 func (c *checkpoint) earlier(ctx context.Context) (*api.Checkpoint, error) {
+	if c.req.GetRequestId() != "" && c.req.GetTransient() {
+		return c.earlierTransient(ctx)
+	}
+	return c.earlierStable(ctx)
+}
+
+// earlierStable is earlier for a checkpoint in the repository.
+func (c *checkpoint) earlierStable(ctx context.Context) (*api.Checkpoint, error) {
 	if c.req.GetRequestId() == "" {
 		return nil, nil
-	}
-	if c.req.GetTransient() {
-		return c.earlierTransient(ctx)
 	}
 	if err := c.records.SettleBefore(ctx, c.req.GetCluster()); err != nil {
 		return nil, err

@@ -162,5 +162,12 @@ func (c *checkpoint) earlierTransient(ctx context.Context) (*api.Checkpoint, err
 			return tiers.Describe(c.req.GetCluster(), k), nil
 		}
 	}
-	return nil, err
+	if err != nil {
+		return nil, err
+	}
+	// It may have been drained since, or have gone straight to the repository.
+	ctx, cancel := context.WithTimeout(ctx, baseGlance)
+	defer cancel()
+	stable, _ := c.Archive.OfRequest(ctx, c.req.GetCluster(), c.req.GetRequestId()) // the tiers work without it
+	return stable, nil
 }
