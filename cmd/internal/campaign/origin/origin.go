@@ -163,7 +163,10 @@ func read(ctx context.Context, op api.OperatorClient, thing string) string {
 		if err != nil {
 			return ""
 		}
-		defer func() { _ = opened.Close() }() // only read
+		defer func() { _ = opened.Close() }()       // only read
+		if path, is := source.SIFPath(opened); is { // its identity changes with a chmod or a copy
+			return read(ctx, op, path)
+		}
 		return opened.Identity()
 	}
 	if id, is := strings.CutPrefix(thing, checkpoint); is {

@@ -226,6 +226,11 @@ func TestTypedLoad_IsNotOneThatTheShellRefuses(t *testing.T) {
 		w.print("a", shown)
 		w.want(want, reason[want], passes+typed+"load: [{in: a, type: work 42}]", flip)
 	}
+	for _, load := range []string{`"root\nwork 42"`, `"\nwork 42"`} {
+		w := newWorld(t)
+		w.print("a", "debian login: root\nwelcome\nsh: other: not found\n")
+		w.want(pass, "", passes+typed+"load: [{in: a, type: "+load+"}]", flip)
+	}
 }
 
 func TestUntilCut_LooksForForbiddenLines(t *testing.T) {

@@ -24,10 +24,11 @@ func (v *visit) lookForTypos(ctx context.Context) {
 		// What cannot be read shows no mistake.
 		follows := map[string]bool{} // by guest: the next line follows the echo
 		_ = v.eachLine(ctx, func(guest, line string) {
-			echo, _, _ := strings.Cut(scenario.Expand(s.Type, v.varsOf(guest)), "\n")
+			// With more lines, the first may be meant for a login prompt.
+			echo, _, more := strings.Cut(strings.TrimLeft(scenario.Expand(s.Type, v.varsOf(guest)), "\n"), "\n")
 			prompt, echoed := strings.CutSuffix(line, echo)
 			refused := follows[guest] && (unknown.MatchString(line) || cannotRun.MatchString(line))
-			if refused || echoed && strings.HasSuffix(prompt, " login: ") {
+			if refused || echoed && !more && strings.HasSuffix(prompt, " login: ") {
 				v.doubt(verdict.Describe("load", s.Name, guest, "the console shows "+verdict.Quote(line)))
 			}
 			follows[guest] = echoed || follows[guest] && (line == "" || line[0] == '[') // [1] 42

@@ -96,6 +96,14 @@ func stampOf(f *os.File, head []byte) (stamp string, size int64, _ error) {
 // Identity implements Image. It spares each task of a job from reading the whole file.
 func (s *sifImage) Identity() string { return s.stamp }
 
+// SIFPath returns the file of an image, if that is a SIF.
+func SIFPath(image Image) (path string, is bool) {
+	if s, is := image.(*sifImage); is {
+		return s.Name(), true
+	}
+	return "", false
+}
+
 // Write implements Image.
 func (s *sifImage) Write(ctx context.Context, to, _ *os.File, p Progress) (Root, error) {
 	sum, done, total := sha256.New(), int64(0), s.partition.Size()
