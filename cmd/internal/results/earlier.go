@@ -19,10 +19,11 @@ const (
 
 // mustKeep reports whether the file or link that a result is about to replace is worth keeping. The script may have
 // appended to the name, so the result may lack what the file holds, unless the guest was given that very file. Behind a
-// link, that is not known: the script may have removed what was the link here, and not written through it.
+// link, that is not known: the script may have removed what was the link here, and not written through it. Replace
+// does not extend to what the script has left alone, such as a file of the image.
 func (h *host) mustKeep(it item, s spot) bool {
-	given := it.isInput() && s.name == it.name
-	return !it.from.cfg.Replace && !given && s.there.Size() > 0 && !h.journal.isCopy(s.name, s.there)
+	given, unwanted := it.isInput() && s.name == it.name, it.from.cfg.Replace && !it.untouched()
+	return !unwanted && !given && s.there.Size() > 0 && !h.journal.isCopy(s.name, s.there)
 }
 
 // keepEarlier moves aside what has the spot of a result.

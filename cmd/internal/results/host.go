@@ -153,6 +153,18 @@ func (h *host) isChangedElsewhere(name string) bool {
 	return owned && !first.untouched
 }
 
+// unwritten returns the results that a pattern has selected, although no guest's script has written them.
+func (h *host) unwritten() (names []string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, first := range h.owners {
+		if first.untouched {
+			names = append(names, first.name)
+		}
+	}
+	return names
+}
+
 // mayReplace returns nil if the script would have overwritten what has a name now. wanted is that name before the
 // symbolic links of this machine were followed.
 func (h *host) mayReplace(it item, wanted string, s spot) error {

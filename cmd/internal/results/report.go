@@ -21,11 +21,12 @@ type Report struct {
 	Files int // and links
 	Bytes int64
 
-	Left     []Left   // what is still only in the guests
-	Kept     []Kept   // what is aside
-	Earlier  []string // where the files are that results have replaced, and that were no inputs
-	Outdated []string // copies from another history that no result has replaced
-	Missing  []string // the patterns that match in no guest
+	Left      []Left   // what is still only in the guests
+	Kept      []Kept   // what is aside
+	Earlier   []string // where the files are that results have replaced, and that were no inputs
+	Outdated  []string // copies from another history that no result has replaced
+	Missing   []string // the patterns that match in no guest
+	Unwritten []string // what they select, but was in a guest before the script ran, and is no input
 
 	Skipped []string // pipes, sockets and devices
 	Leaving []string // links that lead out of the working directory, and have brought nothing
@@ -91,6 +92,9 @@ func (r Report) Notices() (lines []string) {
 	}
 	if len(r.Leaving) > 0 {
 		lines = append(lines, "these links lead to nothing that the script has written, and stay links: "+Names(r.Leaving))
+	}
+	if len(r.Unwritten) > 0 {
+		lines = append(lines, "the script has not written these results, which the guests had before: "+Names(r.Unwritten))
 	}
 	if len(r.Earlier) > 0 {
 		lines = append(lines, "results have replaced files that were no inputs, or lay behind links, which are now "+

@@ -90,6 +90,7 @@ func Collect(ctx context.Context, cfg Config) (Report, error) {
 	}
 	c.finish(ctx)
 	c.report.Earlier, c.report.Outdated = h.earlier(), h.stillOutdated()
+	c.report.Unwritten = slices.DeleteFunc(h.unwritten(), c.amongInputs)
 	return c.report, ctx.Err()
 }
 

@@ -138,7 +138,11 @@ var stories = map[string]story{
 	"patterns select what was there before": {
 		before: "echo old >report; for g in g1 g2; do echo 0 | tee ../$g/job/report ../$g/job/a ../$g/job/b; done",
 		out:    "report a b", g1: "echo 1 >a", g2: "echo 2 >b",
-		tree: "a=1 aside/before.job/report=old b=2 report=0", notices: "before.job/report",
+		tree: "a=1 aside/before.job/report=old b=2 report=0", notices: "had before: report|before.job/report",
+	},
+	"a file of the image destroys none of the user's": {
+		before: "echo old | tee params new; echo 0 >../g1/job/params", out: "*", replace: true, g1: "echo 1 >new",
+		tree: "aside/before.job/params=old new=1 params=0", notices: "had before: params|before.job/params",
 	},
 	"a link leads to links": {
 		g1: "mkdir ~/s; echo 1 >~/f; ln -s ~/f ~/s/l; ln -s ~/s s", tree: "s/l=1",

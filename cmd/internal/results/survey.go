@@ -42,8 +42,12 @@ func (it item) untouched() bool {
 // isInput reports whether the guest has got a file of the item's name from the same place in the job's directory.
 func (it item) isInput() bool {
 	_, wasStaged := it.staged()
-	return wasStaged && slices.ContainsFunc(it.from.cfg.Inputs, func(input string) bool {
-		_, inside := below(input, it.name)
+	return wasStaged && it.from.cfg.amongInputs(it.name)
+}
+
+func (c *Config) amongInputs(name string) bool {
+	return slices.ContainsFunc(c.Inputs, func(input string) bool {
+		_, inside := below(input, name)
 		return inside || input == "."
 	})
 }
