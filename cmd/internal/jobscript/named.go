@@ -3,7 +3,6 @@ package jobscript
 import (
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -11,8 +10,8 @@ import (
 	"fermata/cmd/internal/results"
 )
 
-// TakeNamedFiles also makes inputs of the files in HostDir that are arguments of the command, or values of them. It
-// leaves out what Out asks for. Unlike other inputs, such a file is kept if a result replaces it.
+// TakeNamedFiles also makes inputs of the files in HostDir that are arguments of the command, or values of them.
+// Unlike other inputs, such a file is kept if a result replaces it.
 func (j *Job) TakeNamedFiles() {
 	j.takesNamed = true
 	for _, word := range j.Command[1:] {
@@ -33,12 +32,8 @@ func (j Job) leftBehind(name string) fs.FileInfo {
 		other := j.placeOf(input)
 		return other == "." || isWithin(other, place) || isWithin(place, other)
 	}
-	isResult := func(pattern string) bool {
-		matches, _ := path.Match(path.Clean(pattern), place) // the guest's shell judges the pattern
-		return matches || isWithin(path.Clean(pattern), place)
-	}
 	switch {
-	case err != nil, name == "", filepath.Base(name) == "..", place == ".", slices.ContainsFunc(j.Out, isResult),
+	case err != nil, name == "", filepath.Base(name) == "..", place == ".",
 		filepath.IsAbs(name) && !isWithin(j.HostDir, name), // the image's
 		filepath.IsLocal(name) && slices.ContainsFunc(j.inputs(), isInput):
 		return nil

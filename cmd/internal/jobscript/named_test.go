@@ -18,7 +18,7 @@ func TestTakeNamedFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ in, command, want string }{
-		{"", "python|./own|n=1|.|..|/etc/passwd|--x=|old.out", "[./own n=1] []"},
+		{"", "python|./own|n=1|.|..|/etc/passwd|--x=|old.out", "[./own n=1 old.out] []"},
 		{"", "./own|--input=data/a|own", "[data/a] []"},
 		{"TOP/job/data", "solve|data/a|data", "[] []"},
 		{"TOP/own", "solve|own", "[] []"},
