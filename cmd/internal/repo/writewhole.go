@@ -17,7 +17,7 @@ import (
 
 // writeWhole creates a file that appears at path only when it is complete and durable. It
 // never replaces an existing file. write gets a temporary file named path.part. If a process
-// is killed and leaves that file behind, the next call reuses it.
+// is killed and leaves that file behind, the next call replaces it.
 func writeWhole(path string, write func(io.Writer) error) error {
 	return writeWholeFile(path, func(f *os.File) error { return write(f) })
 }
@@ -74,6 +74,9 @@ func writePart(path string, write func(*os.File) error, publish func(temp, path 
 	if err != nil {
 		return err
 	}
+	if !isSame(f, temp) { // on some file systems, the lock of one machine is none for another
+		return fault.New(fault.Busy, "another command has removed or replaced %s", temp)
+	}
 	if err := publish(temp, path); err != nil {
 		return err
 	}
@@ -96,7 +99,7 @@ func errTakenFile(path string) error {
 
 // openPart creates the temporary file anew, and locks it against other processes. The
 // kernel drops the lock when its process ends (flock(2)). On a file system without locks,
-// openPart does not notice a second export to the same file.
+// a second export to the same file makes the first fail.
 func openPart(temp string) (*os.File, error) {
 	for {
 		f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)

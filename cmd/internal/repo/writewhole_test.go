@@ -150,3 +150,14 @@ func TestOpenPart_WritesIntoNoFileThatItFinds(t *testing.T) {
 		t.Errorf("%v, %v; want a private file", info, err)
 	}
 }
+
+// On some file systems, the lock of one machine is none for another.
+func TestWriteWhole_PublishesNoFileOfAnotherCommand(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "export")
+	err := writeWhole(path, func(io.Writer) error {
+		return errors.Join(os.Remove(path+".part"), os.WriteFile(path+".part", []byte("half"), 0o600))
+	})
+	if _, absent := os.Lstat(path); fault.ClassOf(err) != fault.Busy || absent == nil {
+		t.Errorf("%v; want class busy, and no export", err)
+	}
+}
