@@ -103,6 +103,7 @@ func (c Cache) path(names ...string) string {
 func (c Cache) Get(ctx context.Context, image source.Image, p source.Progress, waits func()) (Entry, error) {
 	identity := image.Identity()
 	if e, err := c.find(identity); !errors.Is(err, fs.ErrNotExist) {
+		c.sweep("", false)
 		return e, err
 	}
 	lock, locked, err := c.lock(ctx, identity, waits)
@@ -119,10 +120,13 @@ func (c Cache) Get(ctx context.Context, image source.Image, p source.Progress, w
 	if e, err := c.find(identity); !errors.Is(err, fs.ErrNotExist) {
 		return e, err
 	}
-	if err := c.add(ctx, own, image, p); err != nil {
-		return Entry{}, err
+	failure := c.add(ctx, own, image, p)
+	e, err := c.find(identity)
+	// Where locks are per node, the entry of another may be what has used up the quota.
+	if failure != nil && (err != nil || fault.ClassOf(failure) != fault.NoSpace) {
+		return Entry{}, failure
 	}
-	return c.find(identity)
+	return e, err
 }
 
 // find returns fs.ErrNotExist if a part of the entry is missing, as after the purge of a scratch file system.
@@ -173,7 +177,7 @@ func (c Cache) lock(ctx context.Context, identity string, waits func()) (f *os.F
 
 // sweep removes the work of processes that have died. With the lock, that is all whose name begins with own.
 func (c Cache) sweep(own string, locked bool) {
-	entries, _ := os.ReadDir(string(c)) // the next conversion tries again
+	entries, _ := os.ReadDir(string(c)) // the next call tries again
 	for _, e := range entries {
 		if !strings.HasPrefix(e.Name(), newPrefix) {
 			continue

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -114,6 +115,32 @@ func TestGet_KeepsTheFileOfWhoeverWasFirst(t *testing.T) {
 	}
 }
 
+// fullQuota fails to be converted, after a node with locks of its own has converted it.
+type fullQuota struct {
+	source.Image
+	other func()
+}
+
+func (f fullQuota) Write(context.Context, *os.File, *os.File, source.Progress) (source.Root, error) {
+	f.other()
+	return source.Root{}, syscall.EDQUOT
+}
+
+func TestGet_UsesTheEntryThatHasFilledTheQuota(t *testing.T) {
+	r, name := newRig(t), layout(t)
+	image, err := source.Open(t.Context(), name, nil)
+	must(t, err)
+	defer func() { must(t, image.Close()) }()
+	var want string
+	e, err := r.Get(t.Context(), fullQuota{image, func() {
+		must(t, os.Remove(filepath.Join(string(r.Cache), ".lock-"+image.Identity())))
+		want, _ = r.get(name)
+	}}, func(string, int64, int64) {}, nil)
+	if err != nil || e.Path != want {
+		t.Errorf("%q, %v; want %s", e.Path, err, want)
+	}
+}
+
 func TestGet_KeepsASIFThatIsRebuilt(t *testing.T) {
 	r, image := newRig(t), filepath.Join(t.TempDir(), "solver.sif")
 	imagetest.WriteSIF(t, image, sif.FsSquash, "amd64", "first")
@@ -180,6 +207,10 @@ func TestGet_LeavesNothingUnfinished(t *testing.T) {
 	r.before = func() {}
 	if r.get(image); !slices.Equal(r.unfinished(), []string{busy}) {
 		t.Errorf("%q are left", r.unfinished())
+	}
+	must(t, os.Chtimes(busy, time.Time{}, time.Now().AddDate(0, 0, -3)))
+	if r.get(image); len(r.unfinished()) > 0 {
+		t.Errorf("%q are left by a call that converts nothing", r.unfinished())
 	}
 }
 
