@@ -16,8 +16,11 @@ func TestCheckpoint_BesideACompaction(t *testing.T) {
 	r.checkpoint()
 	r.checkpoint()
 
-	held := filepath.Join(r.Dir, "held")
-	r.arm("n1", fmt.Sprintf("%s=hold(%s)@1", failpoint.AgentBeforePersist, held))
+	// Both nodes wait, because the claim of one would protect the packs of the other.
+	held := map[string]string{"n1": filepath.Join(r.Dir, "held1"), "n2": filepath.Join(r.Dir, "held2")}
+	for node, file := range held {
+		r.arm(node, fmt.Sprintf("%s=hold(%s)@1", failpoint.AgentBeforePersist, file))
+	}
 	var taken struct {
 		ID    string
 		Final bool
@@ -26,9 +29,13 @@ func TestCheckpoint_BesideACompaction(t *testing.T) {
 	go func() {
 		during <- r.Command(r.Context(), r.Output(), &taken, "checkpoint", r.cluster, "--then", "stop", "-o", "json")
 	}()
-	waittest.Until(r, stepBudget, "the round", func() bool { _, err := os.Stat(held); return err == nil })
-	r.must(nil, "repo", "prune", "--keep-last", "1", "--compact-below", "0.99")
-	r.check(os.Remove(held))
+	for _, file := range held {
+		waittest.Until(r, stepBudget, "the round", func() bool { _, err := os.Stat(file); return err == nil })
+	}
+	r.must(nil, "repo", "prune", "--keep-last", "1", "--compact-below", "1")
+	for _, file := range held {
+		r.check(os.Remove(file))
+	}
 	r.check(<-during)
 	if taken.ID != r.cluster+"@5" || !taken.Final {
 		t.Errorf("took %+v, want a final checkpoint from the second round after the compaction began", taken)
