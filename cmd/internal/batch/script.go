@@ -35,9 +35,9 @@ need cloud_init, and a network with a gateway.
 Results are what is new or has changed in the working directory of any guest.
 Where guests disagree, or you have edited a file meanwhile, the other versions
 go to fermata-KEY.conflicts. So does a file or link of yours that a result
-replaces, unless it was an input that lies behind no link, or you give
---replace. A link to data that the command has written elsewhere in a guest
-brings that data, up to --link-limit.
+replaces, unless it was an input that lies behind no link, or you give --replace
+and the command has written the result. A link to data that the command has
+written elsewhere in a guest brings that data, up to --link-limit.
 
 If the guests go back to a checkpoint after results were copied, the new results
 replace those. An input that the command now leaves alone is put back, and other

@@ -78,7 +78,7 @@ func (r *run) collect(ctx context.Context, first Shell, history string) error {
 		},
 		Passes: passes, Out: r.Out, LinkLimit: r.LinkLimit, Replace: r.Replace, Unlisted: r.started.token == "",
 		HostDir: r.HostDir, Baseline: results.ParseBaseline(baseline), Aside: r.Aside,
-		Journal: r.journal(), History: history, Inputs: r.replaceableInputs(),
+		Journal: r.journal(), History: history, Inputs: r.ownInputs(), Named: r.namedPlaces(),
 	}
 	shows := map[string]func(done, total int64){}
 	for _, g := range r.Guests {

@@ -67,8 +67,10 @@ func (j Job) explainNamedFiles() {
 	}
 }
 
-// replaceableInputs returns the places of the inputs that a result replaces without a copy.
-func (j Job) replaceableInputs() []string {
-	j.named = nil
-	return j.ownInputs()
+// namedPlaces returns the places of the inputs that TakeNamedFiles has added.
+func (j Job) namedPlaces() (places []string) {
+	for _, name := range j.named {
+		places = append(places, j.placeOf(name))
+	}
+	return places
 }

@@ -35,3 +35,15 @@ func TestTakeNamedFiles(t *testing.T) {
 		}
 	}
 }
+
+func TestRun_KeepsANamedFileThatItsResultReplaces(t *testing.T) {
+	r := newRig(t, `cat "$1" "$2"; echo new >"$2"`)
+	r.write("input.dat", "input\n")
+	r.write("state.dat", "old\n")
+	r.Command, r.Out = append(r.Command, "input.dat", "state.dat"), []string{"*.dat"}
+	r.TakeNamedFiles()
+	r.finish(0, "input\nold\n")
+	r.wantFile("state.dat", "new\n")
+	r.wantFile("aside/before.job/state.dat", "old\n")
+	r.wantNotices("has not written", 0)
+}

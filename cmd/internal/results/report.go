@@ -98,7 +98,7 @@ func (r Report) Notices() (lines []string) {
 	}
 	if len(r.Earlier) > 0 {
 		lines = append(lines, "results have replaced files that were no inputs, or lay behind links, which are now "+
-			Names(r.Earlier)+"; --in sends such a file to the guests, and --replace does not keep it")
+			Names(r.Earlier)+"; --in sends such a file to the guests, and --replace lets the script overwrite it")
 	}
 	if len(r.Outdated) > 0 {
 		lines = append(lines, "these files were copied before the guests went back to a checkpoint, "+

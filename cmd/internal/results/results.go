@@ -38,18 +38,23 @@ type Guest struct {
 	Listing string
 }
 
-// Config holds what Collect needs. All fields but Out, Inputs, Baseline, Progress and the switches are required.
+// Config holds what Collect needs. All fields but Out, Inputs, Named, Baseline, Progress and the switches are
+// required.
 type Config struct {
 	Guests []Guest // where they disagree, the earlier one gets the name
 	Login  func(ctx context.Context, guest string) (Login, error)
 	// Passes reports whether an error of Login or of a command is worth another call of Collect.
 	Passes func(error) bool
 
-	Out       []string // patterns for the results; none: all that is new or has changed
-	Inputs    []string // the names in HostDir that were copied to the guests
-	LinkLimit int64    // bytes that one link may bring from outside the working directory
-	Replace   bool     // files that were no inputs are not kept when results replace them
-	Unlisted  bool     // an earlier release has staged the job, so there are no listings
+	Out    []string // patterns for the results; none: all that is new or has changed
+	Inputs []string // the names in HostDir that were copied to the guests
+	// Named are the Inputs that the user has not asked to copy. They may be results of an earlier job, so they match no
+	// pattern until the script writes them, and are kept if it does.
+	Named []string
+
+	LinkLimit int64 // bytes that one link may bring from outside the working directory
+	Replace   bool  // files that were no inputs are not kept when results replace them
+	Unlisted  bool  // an earlier release has staged the job, so there are no listings
 
 	HostDir  string // absolute
 	Baseline Baseline
@@ -167,7 +172,10 @@ func (w watched) Run(ctx context.Context, line string, stdin io.Reader, stdout, 
 // keep adds what a guest has had to the report.
 func (c *collector) keep(s *survey) {
 	c.report.add(s.outcome.Report)
-	c.report.Missing = slices.DeleteFunc(c.report.Missing, func(pattern string) bool { return s.matched[pattern] })
+	for _, patterns := range s.matched {
+		matches := func(pattern string) bool { return slices.Contains(patterns, pattern) }
+		c.report.Missing = slices.DeleteFunc(c.report.Missing, matches)
+	}
 	if s.Name == c.Guests[0].Name {
 		c.outward = s.outward
 	}

@@ -22,6 +22,7 @@ import (
 // story is a job. Its scripts run in the directories for which they are named.
 type story struct {
 	before, in, out   string // a script, the inputs, and the patterns
+	named             string // inputs
 	g1, g2, meanwhile string
 	replace           bool
 	tree, notices     string
@@ -144,6 +145,11 @@ var stories = map[string]story{
 		before: "echo old | tee params new; echo 0 >../g1/job/params", out: "*", replace: true, g1: "echo 1 >new",
 		tree: "aside/before.job/params=old new=1 params=0", notices: "had before: params|before.job/params",
 	},
+	"the command names files that a pattern selects": {
+		before: "echo 0 | tee state input edited", in: "state input edited", named: "state input edited", out: "*",
+		g2: "echo 2 >state", meanwhile: "echo u >edited",
+		tree: "aside/before.job/state=0 edited=u input=0 state=2", notices: "before.job/state",
+	},
 	"a link leads to links": {
 		g1: "mkdir ~/s; echo 1 >~/f; ln -s ~/f ~/s/l; ln -s ~/s s", tree: "s/l=1",
 	},
@@ -173,7 +179,7 @@ func bothTools(t *testing.T, test func(t *testing.T, r *rig)) {
 func (r *rig) play(s story) {
 	r.sh("host", s.before)
 	r.stage(s.in)
-	r.Out, r.Replace = strings.Fields(s.out), s.replace
+	r.Out, r.Named, r.Replace = strings.Fields(s.out), strings.Fields(s.named), s.replace
 	r.sh("g1/job", s.g1)
 	r.sh("g2/job", s.g2)
 	r.sh("host", s.meanwhile)
@@ -460,3 +466,11 @@ func TestCollect_CostsAreInProportionToTheData(t *testing.T) { wantProportion(t,
 
 // TestLong_ManyResults takes about 2 minutes.
 func TestLong_ManyResults(t *testing.T) { wantProportion(t, 100_000) }
+
+func TestCollect_TakesNoNamedFileForAResult(t *testing.T) {
+	r := newRig(t, "")
+	r.play(story{before: "echo 0 | tee old new", in: "old new", named: "old new", out: "old new", g2: "echo 2 >new"})
+	if got := r.collect().Missing; !slices.Equal(got, []string{"old"}) {
+		t.Errorf("missing: %q", got)
+	}
+}

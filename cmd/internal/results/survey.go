@@ -83,11 +83,11 @@ type survey struct {
 	staged            staged
 	since             time.Time // see writtenSince
 
-	items   map[string]item   // by name
-	links   map[string]link   // those in the working directory, by name
-	outward []link            // see noteOutward
-	matched map[string]bool   // the patterns of Out that match something
-	brought map[string]string // as in collector
+	items   map[string]item     // by name
+	links   map[string]link     // those in the working directory, by name
+	outward []link              // see noteOutward
+	matched map[string][]string // by name: the patterns of Out that select it
+	brought map[string]string   // as in collector
 	outcome outcome
 }
 
@@ -95,7 +95,8 @@ type survey struct {
 func (c *collector) survey(ctx context.Context, g Guest, in shell.Runner) *survey {
 	s := &survey{
 		Guest: g, cfg: &c.Config, host: c.host, in: in,
-		items: map[string]item{}, links: map[string]link{}, matched: map[string]bool{}, brought: map[string]string{},
+		items: map[string]item{}, links: map[string]link{}, matched: map[string][]string{},
+		brought: map[string]string{},
 	}
 	if err := s.find(ctx); err != nil {
 		s.outcome.leave(g.Name, "", err)
@@ -123,6 +124,9 @@ func (s *survey) find(ctx context.Context) error {
 	known := func(complaint string) bool { return slices.Contains(s.staged.complaints, complaint) }
 	err = list(ctx, s.in, s.physical, trees, known, func(r record) error {
 		it := item{record: r, from: s, name: path.Clean(r.path)}
+		if it.untouched() && slices.Contains(s.cfg.Named, it.name) {
+			delete(s.matched, it.name)
+		}
 		switch it.path = path.Join(s.physical, it.name); {
 		case !filepath.IsLocal(it.name):
 			return notARecord(r.path)
@@ -228,7 +232,7 @@ func (s *survey) selected(ctx context.Context) (map[string]bool, error) {
 				continue
 			}
 			if name := path.Clean(match); filepath.IsLocal(name) {
-				names[name], s.matched[pattern] = true, true
+				names[name], s.matched[name] = true, append(s.matched[name], pattern)
 			}
 		}
 	}
