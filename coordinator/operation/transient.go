@@ -166,6 +166,9 @@ func (c *checkpoint) earlierTransient(ctx context.Context) (*api.Checkpoint, err
 		return nil, err
 	}
 	// It may have been drained since, or have gone straight to the repository.
+	if cluster.State != api.ClusterState_CLUSTER_STATE_RUNNING { // so no round has to wait for the answer
+		return c.earlierStable(ctx)
+	}
 	ctx, cancel := context.WithTimeout(ctx, baseGlance)
 	defer cancel()
 	stable, _ := c.Archive.OfRequest(ctx, c.req.GetCluster(), c.req.GetRequestId()) // the tiers work without it
