@@ -53,15 +53,14 @@ func slow(ctx context.Context, qemu *process.Process, o Order) {
 
 // freeze keeps QEMU stopped until ctx ends, except during Hurry and Thaw.
 func freeze(ctx context.Context, qemu *process.Process, o Order) {
-	_ = wait.Until(ctx, period, func() (bool, error) { // it ends only with ctx; signals fail as in slow
+	for ; ctx.Err() == nil; _ = wait.For(ctx, period) { // signals fail as in slow
 		if hurried(o.Dir) || Thawed(o.Dir) {
 			_ = os.Remove(o.Seal) // it may be gone already
 			_ = qemu.Signal(unix.SIGCONT)
 		} else {
 			_ = qemu.Signal(unix.SIGSTOP)
 		}
-		return false, nil
-	})
+	}
 	_ = qemu.Signal(unix.SIGCONT)
 }
 
