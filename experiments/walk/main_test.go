@@ -43,9 +43,8 @@ func prepared(t *testing.T, args ...string) options {
 	return o
 }
 
-// TestWalk is the short form of the long tests. A busy machine takes fewer steps.
+// TestWalk is the short form of the long tests. A busy machine takes fewer steps, so it runs beside no other.
 func TestWalk(t *testing.T) {
-	t.Parallel()
 	o := prepared(t, "-for", "1m", "-seeds", "100", "-steps", "50", "-without", contained)
 	r, err := walkSeeds(t.Context(), o, t.Output())
 	r.print(t.Output())

@@ -148,12 +148,13 @@ func (r *rig) realTime(guest string) time.Time {
 		tm["tm_sec"], 0, time.UTC)
 }
 
-// isOnTime checks the clock of the guest busy against that of the other, over which it has had a lead.
-func (r *rig) isOnTime(lead time.Duration) {
+// isOnTime checks the clock of the guest busy against that of the other, over which it has had a lead. The other
+// may have stood still for a while.
+func (r *rig) isOnTime(lead, stood time.Duration) {
 	r.t.Helper()
 	before := r.realTime("idle")
 	shown, after := r.realTime("busy").Add(-lead), r.realTime("idle")
-	if shown.Before(before.Add(-clockSlack)) || shown.After(after.Add(clockSlack)) {
+	if shown.Before(before.Add(-clockSlack)) || shown.After(after.Add(clockSlack+stood)) {
 		r.t.Errorf("the guest's clock shows %s, want %s", shown, before)
 	}
 }
@@ -178,12 +179,15 @@ func testBattery(r *rig) {
 	kill := r.inject("kill guests=busy for=1h")
 	behind := func() bool { return r.lead() < lead-clockSlack-time.Second }
 	r.await("the clock to fall behind", behind)
+	begun := time.Now()
 	image := r.checkpoint()
+	stood := time.Since(begun)
 	r.await("the clock to fall behind again", behind)
 	r.faults(kill)
-	r.isOnTime(lead)
+	r.isOnTime(lead, stood)
+	begun = time.Now()
 	r.restore(image, api.WayInPlace)
-	r.isOnTime(lead)
+	r.isOnTime(lead, stood+time.Since(begun))
 }
 
 // A rollback ends all faults, keeps the QEMUs, and delivers no frame that has waited for a paused guest.

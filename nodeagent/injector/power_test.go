@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"fermata/protocol/api"
 )
@@ -127,12 +128,19 @@ func TestPowerCut_LosesStalledWritesAfterAnotherCut(t *testing.T) {
 	r.noDiskTrace()
 }
 
-// leaveToSentry lets the agent die, and starts the next one when a sentry has undone the fault.
-func (r *rig) leaveToSentry(f *api.FaultState) {
-	r.endAgent(syscall.SIGKILL)
-	r.await("all sentries but that of the watch to end", func() bool { return len(r.sentries()) == 1 })
-	r.startAgent()
-	r.awaitEnd(f)
+// leaveToSentry injects a fault, calls meanwhile, lets the agent die, and starts the next one when a sentry has undone
+// the fault. In line, ALMOST stands for nearly all of its time. On a busy machine, it may take a longer fault.
+func (r *rig) leaveToSentry(line string, meanwhile func(*api.FaultState)) {
+	for span, inTime := 3*time.Second, false; !inTime; span *= 2 {
+		begun, almost := time.Now(), span-time.Millisecond
+		f := r.inject(strings.ReplaceAll(line, "ALMOST", almost.String()) + " for=" + span.String())
+		meanwhile(f)
+		r.endAgent(syscall.SIGKILL)
+		inTime = time.Since(begun) < almost
+		r.await("all sentries but that of the watch to end", func() bool { return len(r.sentries()) == 1 })
+		r.startAgent()
+		r.awaitEnd(f)
+	}
 }
 
 func TestPowerCut_SaysWhatSentriesHaveSpared(t *testing.T) {
@@ -140,23 +148,22 @@ func TestPowerCut_SaysWhatSentriesHaveSpared(t *testing.T) {
 	r := newRig(t)
 	r.bootWithDisk()
 	watch := r.inject("disk-watch guests=busy for=1h")
+	write := func(*api.FaultState) { r.diskIO("write 0 4k") }
 	for _, line := range []string{
-		"power-cut guests=busy for=3s after=2999ms", // its sentry drops the log
-		"disk-error guests=busy for=3s io=read",     // its sentry makes QEMU flush
+		"power-cut guests=busy after=ALMOST", // its sentry drops the log
+		"disk-error guests=busy io=read",     // its sentry makes QEMU flush
 	} {
-		f := r.inject(line)
-		r.diskIO("write 0 4k")
-		r.leaveToSentry(f)
+		r.leaveToSentry(line, write)
 		r.wantDoubt(line)
 	}
 
-	f := r.inject("power-cut guests=busy for=3s")
-	r.await("the power to fail", func() bool { return r.now(f).GetHits() == 1 || !r.now(f).GetActive() })
-	r.leaveToSentry(f)
+	r.leaveToSentry("power-cut guests=busy", func(f *api.FaultState) {
+		r.await("the power to fail", func() bool { return r.now(f).GetHits() == 1 || !r.now(f).GetActive() })
+	})
 	r.wantDoubt("a boot without a watch")
 
 	r.diskIO("write 0 4k")
-	r.leaveToSentry(r.inject("power-cut guests=busy for=3s after=2999ms"))
+	r.leaveToSentry("power-cut guests=busy after=ALMOST", func(*api.FaultState) {})
 	r.flush()
 	r.diskIO("write 8k 4k")
 	r.wantLoss("a flush that has made the dropped log useless", 1)

@@ -100,7 +100,7 @@ func TestSendAhead_LeavesNothingOfASenderThatDies(t *testing.T) {
 func TestSendAhead_BeginsAgainWithThePartnersNextAgent(t *testing.T) {
 	p := newPair(t)
 	r := p.halfway()
-	p.server.Stop()
+	p.stop()
 	p.check(p.partner.Close())
 	p.partner = Open(p.partner.cfg)
 	defer func() { p.check(p.partner.Close()) }()
@@ -111,7 +111,7 @@ func TestSendAhead_BeginsAgainWithThePartnersNextAgent(t *testing.T) {
 func TestSendAhead_AsksAPartnerAgainThatWasSilentEarlier(t *testing.T) {
 	p := newPair(t)
 	r := p.halfway()
-	p.server.Stop()
+	p.stop()
 	r.put(noise(2 * window))
 	<-p.source.ahead.done
 	p.source.ahead.err = errSilent // which would take ten seconds to provoke
@@ -122,7 +122,7 @@ func TestSendAhead_AsksAPartnerAgainThatWasSilentEarlier(t *testing.T) {
 func TestSendAhead_CountsForNothingWithoutAnAnswer(t *testing.T) {
 	p := newPair(t)
 	r := p.halfway()
-	p.server.Stop()
+	p.stop()
 	r.put(noise(2 * window)) // storing goes on
 	if _, err := r.finish(); err == nil || len(p.partner.Status().GetNewest()) > 0 {
 		t.Errorf("%v, and the partner has %v; want an error, and no part there", err, p.partner.Status())

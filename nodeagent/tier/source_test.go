@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
@@ -29,7 +30,7 @@ type pair struct {
 	partner *Store
 	options round.Transient
 	epoch   uint64
-	server  *grpc.Server // of the partner
+	stop    func() // ends the partner's server
 }
 
 func (p *pair) check(err error) {
@@ -63,17 +64,19 @@ func newPair(t testing.TB) *pair {
 
 // serve ends the partner's server and its calls, and starts another one at the same address.
 func (p *pair) serve(register func(*grpc.Server), options ...grpc.ServerOption) {
-	if p.server != nil {
-		p.server.Stop()
+	if p.stop != nil {
+		p.stop()
 	}
 	listener, err := net.Listen("tcp", p.options.Address)
 	p.check(err)
 	server := grpc.NewServer(slices.Concat(faultgrpc.ServerOptions(), options,
 		[]grpc.ServerOption{grpc.WaitForHandlers(true)})...)
 	register(server)
-	go func() { _ = server.Serve(listener) }()
-	p.Cleanup(server.Stop)
-	p.server, p.options.Address = server, listener.Addr().String()
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(listener) }) // it closes the listener, even after Stop
+	p.stop = func() { server.Stop(); serving.Wait() }
+	p.Cleanup(p.stop)
+	p.options.Address = listener.Addr().String()
 }
 
 // running is a round that has begun.

@@ -24,6 +24,7 @@ import (
 	"fermata/cmd/internal/container"
 	"fermata/cmd/internal/container/imagetest"
 	"fermata/cmd/internal/verb"
+	"fermata/internal/machinetest"
 	"fermata/protocol/fault"
 	"fermata/protocol/mustrun"
 	"fermata/protocol/wait/waittest"
@@ -95,22 +96,20 @@ func layers() [][]imagetest.Entry {
 
 // serveRegistry starts Debian's registry for the user alice with the password secret, and returns its address.
 func serveRegistry(t *testing.T) string {
-	dir := t.TempDir()
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	dir, address := t.TempDir(), machinetest.Address(t)
 	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
 	config := fmt.Sprintf("{version: 0.1, storage: {filesystem: {rootdirectory: %[1]s/data}}, http: {addr: '%[2]s'}, "+
-		"auth: {htpasswd: {realm: test, path: %[1]s/users}}}", dir, free.Addr())
-	must(t, errors.Join(err, free.Close(), os.WriteFile(dir+"/users", append([]byte("alice:"), hash...), 0o600),
+		"auth: {htpasswd: {realm: test, path: %[1]s/users}}}", dir, address)
+	must(t, errors.Join(err, os.WriteFile(dir+"/users", append([]byte("alice:"), hash...), 0o600),
 		os.WriteFile(dir+"/config", []byte(config), 0o600)))
 	server := exec.CommandContext(t.Context(), "docker-registry", "serve", dir+"/config")
 	must(t, server.Start())
 	t.Cleanup(func() { _ = server.Wait() }) // the end of the test has killed it
 	waittest.Until(t, time.Minute, "the registry listens", func() bool {
-		conn, err := net.Dial("tcp", free.Addr().String())
+		conn, err := net.Dial("tcp", address)
 		return err == nil && conn.Close() == nil
 	})
-	return free.Addr().String()
+	return address
 }
 
 // Linux mounts what was pulled from a real registry, and finds there what umoci unpacks. So does a guest.
