@@ -136,7 +136,7 @@ func (s *Server) Run(ctx context.Context, serve func(context.Context, *clientv3.
 	if err := os.MkdirAll(s.cfg.Dir, 0o700); err != nil {
 		return fmt.Errorf("start embedded etcd: %w", err)
 	}
-	lock, err := lockDir(s.cfg.Dir)
+	lock, err := lockDir(ctx, s.cfg.Dir)
 	if err != nil {
 		return fmt.Errorf("start embedded etcd: %w", err)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"fermata/imageio/vfs"
 	"fermata/protocol/fault"
+	"fermata/vmm/descriptor"
 )
 
 // Rules decide which files of this node a specification may name. The agent runs as root, so
@@ -119,7 +120,8 @@ func under(path, dir string) bool {
 
 func wantType(f *os.File, path, what string, want ...uint32) error {
 	var st unix.Stat_t
-	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
+	// A caller that has stopped waiting may close f meanwhile.
+	if err := descriptor.With(f, func(fd int) error { return unix.Fstat(fd, &st) }); err != nil {
 		return fmt.Errorf("stat %s: %w", path, err)
 	}
 	if st.Mode&unix.S_IFMT == unix.S_IFDIR {
