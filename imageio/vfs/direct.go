@@ -35,7 +35,7 @@ const overlap = 4
 // Overlap implements Overlapper.
 func (f *osFile) Overlap() int {
 	var st unix.Statfs_t
-	if !f.mayDirect || unix.Fstatfs(int(f.Fd()), &st) != nil {
+	if !f.mayDirect || withDescriptor(f, func(fd int) error { return unix.Fstatfs(fd, &st) }) != nil {
 		return 1
 	}
 	// These lock the file for each write that makes it longer (ext4_dio_write_checks, shmem_file_write_iter).
@@ -139,7 +139,10 @@ func (f *directReader) readOnce(p []byte, off int64) (int, error) {
 		return f.ReadAt(p, off)
 	}
 	f.open.Do(func() { // not by its name, which may have changed
-		f.direct, _ = os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", f.Fd()), os.O_RDONLY|unix.O_DIRECT, 0)
+		_ = withDescriptor(f, func(fd int) (err error) {
+			f.direct, err = os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", fd), os.O_RDONLY|unix.O_DIRECT, 0)
+			return err
+		})
 	})
 	if f.direct == nil {
 		return f.ReadAt(p, off)
@@ -155,7 +158,9 @@ func (f *directReader) readOnce(p []byte, off int64) (int, error) {
 // isCached reports whether the page cache has most of a range. Linux tells from version 6.5 on (cachestat(2)).
 func (f *directReader) isCached(off int64, n int) bool {
 	var stat unix.Cachestat_t
-	err := unix.Cachestat(uint(f.Fd()), &unix.CachestatRange{Off: uint64(off), Len: uint64(n)}, &stat, 0)
+	err := withDescriptor(f, func(fd int) error {
+		return unix.Cachestat(uint(fd), &unix.CachestatRange{Off: uint64(off), Len: uint64(n)}, &stat, 0)
+	})
 	return err == nil && 2*int(stat.Cache)*os.Getpagesize() > n
 }
 

@@ -31,7 +31,13 @@ func (o OS) Create(name string) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &osFile{File: f, mayDirect: o.Direct}, nil
+	return &osFile{File: blocking(f), mayDirect: o.Direct}, nil
+}
+
+// blocking keeps Close from waiting for an operation that hangs. It would on FUSE, whose files Go adds to its poller.
+func blocking(f *os.File) *os.File {
+	f.Fd() // it also ends the non-blocking mode
+	return f
 }
 
 // osFile is a file that is being written.
@@ -54,22 +60,36 @@ func (f *osFile) end() int64 {
 	return f.written
 }
 
-func (f *osFile) setDirect(on bool) error {
-	flags, err := unix.FcntlInt(f.Fd(), unix.F_GETFL, 0)
+// withDescriptor keeps the descriptor of f open while use runs. A caller that has stopped waiting may close f
+// meanwhile, and its number would then be that of another file.
+func withDescriptor(f syscall.Conn, use func(fd int) error) error {
+	raw, err := f.SyscallConn()
 	if err != nil {
-		return os.NewSyscallError("fcntl", err)
+		return err
 	}
-	flags &^= unix.O_DIRECT
-	if on {
-		flags |= unix.O_DIRECT
+	if closed := raw.Control(func(fd uintptr) { err = use(int(fd)) }); closed != nil {
+		return closed
 	}
-	_, err = unix.FcntlInt(f.Fd(), unix.F_SETFL, flags)
-	return os.NewSyscallError("fcntl", err)
+	return err
+}
+
+func (f *osFile) setDirect(on bool) error {
+	return os.NewSyscallError("fcntl", withDescriptor(f, func(fd int) error {
+		flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0)
+		if err != nil {
+			return err
+		}
+		if flags &^= unix.O_DIRECT; on {
+			flags |= unix.O_DIRECT
+		}
+		_, err = unix.FcntlInt(uintptr(fd), unix.F_SETFL, flags)
+		return err
+	}))
 }
 
 // Preallocate implements Preallocator.
 func (f *osFile) Preallocate(bytes int64) error {
-	err := unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, bytes)
+	err := withDescriptor(f, func(fd int) error { return unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, 0, bytes) })
 	switch {
 	case err == nil:
 		f.reserved = bytes
@@ -95,7 +115,7 @@ func (o OS) Open(name string) (File, error) {
 		return nil, err
 	}
 	if o.Direct {
-		return &directReader{File: f}, nil
+		return &directReader{File: blocking(f)}, nil
 	}
 	return f, nil
 }
