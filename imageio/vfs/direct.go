@@ -9,6 +9,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/internal/rawfd"
 )
 
 // DirectAlign is the alignment that O_DIRECT requires of offsets, lengths and addresses on every file system that we
@@ -35,7 +37,7 @@ const overlap = 4
 // Overlap implements Overlapper.
 func (f *osFile) Overlap() int {
 	var st unix.Statfs_t
-	if !f.mayDirect || withDescriptor(f, func(fd int) error { return unix.Fstatfs(fd, &st) }) != nil {
+	if !f.mayDirect || rawfd.With(f, func(fd int) error { return unix.Fstatfs(fd, &st) }) != nil {
 		return 1
 	}
 	// These lock the file for each write that makes it longer (ext4_dio_write_checks, shmem_file_write_iter).
@@ -139,7 +141,7 @@ func (f *directReader) readOnce(p []byte, off int64) (int, error) {
 		return f.ReadAt(p, off)
 	}
 	f.open.Do(func() { // not by its name, which may have changed
-		_ = withDescriptor(f, func(fd int) (err error) {
+		_ = rawfd.With(f, func(fd int) (err error) {
 			f.direct, err = os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", fd), os.O_RDONLY|unix.O_DIRECT, 0)
 			return err
 		})
@@ -158,7 +160,7 @@ func (f *directReader) readOnce(p []byte, off int64) (int, error) {
 // isCached reports whether the page cache has most of a range. Linux tells from version 6.5 on (cachestat(2)).
 func (f *directReader) isCached(off int64, n int) bool {
 	var stat unix.Cachestat_t
-	err := withDescriptor(f, func(fd int) error {
+	err := rawfd.With(f, func(fd int) error {
 		return unix.Cachestat(uint(fd), &unix.CachestatRange{Off: uint64(off), Len: uint64(n)}, &stat, 0)
 	})
 	return err == nil && 2*int(stat.Cache)*os.Getpagesize() > n

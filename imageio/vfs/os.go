@@ -9,6 +9,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/internal/rawfd"
 )
 
 // OS is the file system of the operating system.
@@ -60,21 +62,8 @@ func (f *osFile) end() int64 {
 	return f.written
 }
 
-// withDescriptor keeps the descriptor of f open while use runs. A caller that has stopped waiting may close f
-// meanwhile, and its number would then be that of another file.
-func withDescriptor(f syscall.Conn, use func(fd int) error) error {
-	raw, err := f.SyscallConn()
-	if err != nil {
-		return err
-	}
-	if closed := raw.Control(func(fd uintptr) { err = use(int(fd)) }); closed != nil {
-		return closed
-	}
-	return err
-}
-
 func (f *osFile) setDirect(on bool) error {
-	return os.NewSyscallError("fcntl", withDescriptor(f, func(fd int) error {
+	return os.NewSyscallError("fcntl", rawfd.With(f, func(fd int) error {
 		flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0)
 		if err != nil {
 			return err
@@ -89,7 +78,7 @@ func (f *osFile) setDirect(on bool) error {
 
 // Preallocate implements Preallocator.
 func (f *osFile) Preallocate(bytes int64) error {
-	err := withDescriptor(f, func(fd int) error { return unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, 0, bytes) })
+	err := rawfd.With(f, func(fd int) error { return unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, 0, bytes) })
 	switch {
 	case err == nil:
 		f.reserved = bytes

@@ -14,22 +14,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/internal/rawfd"
 	"fermata/vmm/yama"
 )
 
 // With calls use with the descriptor of c and returns its error. The descriptor stays open
 // until use returns.
-func With(c syscall.Conn, use func(fd int) error) error {
-	raw, err := c.SyscallConn()
-	if err != nil {
-		return err
-	}
-	var used error
-	if err := raw.Control(func(fd uintptr) { used = use(int(fd)) }); err != nil {
-		return err
-	}
-	return used
-}
+func With(c syscall.Conn, use func(fd int) error) error { return rawfd.With(c, use) }
 
 // Copy duplicates the descriptor of c. The caller must close the duplicate. It is close-on-exec.
 func Copy(c syscall.Conn) (fd int, err error) { return duplicate(c, unix.F_DUPFD_CLOEXEC) }

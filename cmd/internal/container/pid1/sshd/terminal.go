@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/cmd/internal/container/pid1/process"
+	"fermata/internal/rawfd"
 )
 
 // terminal is a pseudoterminal. Its master stays in Go's poller, so that Close and deadlines interrupt a read.
@@ -35,7 +36,7 @@ func openTerminal(payload []byte, owner process.Identity) (*terminal, error) {
 		return nil, err
 	}
 	t := &terminal{kind: wish.Kind, master: master}
-	if err := t.control(func(fd int) error {
+	if err := rawfd.With(t.master, func(fd int) error {
 		number, err := unix.IoctlGetUint32(fd, unix.TIOCGPTN)
 		if err := errors.Join(err, unix.IoctlSetPointerInt(fd, unix.TIOCSPTLCK, 0)); err != nil {
 			return err
@@ -51,17 +52,8 @@ func openTerminal(payload []byte, owner process.Identity) (*terminal, error) {
 	return t, nil
 }
 
-func (t *terminal) control(do func(fd int) error) error {
-	raw, err := t.master.SyscallConn()
-	if err != nil {
-		return err
-	}
-	closed := raw.Control(func(fd uintptr) { err = do(int(fd)) })
-	return errors.Join(closed, err)
-}
-
 func (t *terminal) resize(to size) error {
-	return t.control(func(fd int) error {
+	return rawfd.With(t.master, func(fd int) error {
 		return unix.IoctlSetWinsize(fd, unix.TIOCSWINSZ, &unix.Winsize{Row: uint16(to.Rows), Col: uint16(to.Columns)})
 	})
 }
@@ -70,7 +62,7 @@ func (t *terminal) resize(to size) error {
 func (t *terminal) rest() (all []byte) {
 	const most = 1 << 20 // far more than the kernel buffers
 	buffer := make([]byte, 4096)
-	_ = t.control(func(fd int) error { // the first error is the end
+	_ = rawfd.With(t.master, func(fd int) error { // the first error is the end
 		for len(all) < most {
 			n, err := unix.Read(fd, buffer)
 			if n <= 0 {
