@@ -10,7 +10,7 @@ import (
 const (
 	quick = "submit-dir,array-append,trace,restart-files,flock,redirect,stage-scratch,home,housekeeping,traps"
 	shell = "array-cases,bind-read-only,clean-environment,here-document,pipeline,streams,tar-and-make," +
-		"tee,tmpdir,two-steps"
+		"tee,tmpdir,two-steps,loop-*"
 	tasks = "append-nodes,identity,limits,login-shell,srun-failure,srun-label,srun-multi-prog,srun-steps,srun-tasks"
 	mpi   = "hybrid,machinefile,mpirun-variables,srun-direct,srun-mpich,srun-openmpi,uneven-tasks"
 	files = "mpiio-*,read-after-rename,python-*"

@@ -3,7 +3,9 @@ package batch
 import (
 	"cmp"
 	"context"
+	"os"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -11,6 +13,7 @@ import (
 
 	"fermata/cmd/internal/allocation"
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/batch/order"
 	"fermata/cmd/internal/slurm"
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/fault"
@@ -98,6 +101,12 @@ func stepsOf(job slurm.Job, script slurm.Script) *steps {
 		return nil
 	}
 	s := batchScript{dir: script.Dir, restarts: job.Restarts, process: script.Process, replaced: script.Replaced}
+	if pid, err := strconv.Atoi(script.Process); err == nil && !script.Replaced {
+		s.order = order.Of(pid)
+	}
+	if os.Getenv(order.Variable) != "" {
+		s.order = max(s.order, order.Distinct)
+	}
 	if unix.Access(s.dir, unix.W_OK|unix.X_OK) != nil {
 		s.dir = "."
 	}

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"fermata/cmd/internal/batch/order"
 	"fermata/cmd/internal/jobstate"
 	"fermata/cmd/internal/transcript"
 	"fermata/protocol/api"
@@ -38,6 +39,7 @@ type batchScript struct {
 	restarts int
 	process  string // tells it from the script of an earlier job with its ID; empty: unknown
 	replaced bool   // by this process, so no step follows
+	order    order.Kind
 	// known returns the IDs of all jobs of the user that may still run. It is nil if that cannot be found out.
 	known func(context.Context) ([]string, error)
 }
@@ -50,8 +52,6 @@ type signature struct {
 	// Details has digests of its variables and its output file. They may change with each attempt, so they only choose
 	// among steps with the same What.
 	Details map[string]string `json:"details,omitempty"`
-	// Prepared has digests of the files that the script has just written; see lookalike.
-	Prepared map[string]string `json:"prepared,omitempty"`
 }
 
 // step is a call of Fermata in a script.
@@ -114,9 +114,8 @@ func (s *steps) find(c signature) (at int, varies []string) {
 	at, fewest := -1, len(varies)+1
 	for i := from; i < len(s.all); i++ {
 		e := s.all[i]
-		differing := slices.DeleteFunc(slices.Clone(varies), func(n string) bool { return e.Details[n] == c.Details[n] })
-		if e.What == c.What && len(differing) < fewest {
-			at, fewest = i, len(differing)
+		if differing := e.distance(c, varies); e.What == c.What && differing < fewest {
+			at, fewest = i, differing
 		}
 	}
 	return at, varies
@@ -149,9 +148,9 @@ func (s *steps) enter(c signature, salt string) (step, error) {
 	var varies []string
 	s.at, varies = s.find(c)
 	if s.at >= 0 {
-		if later, files := s.lookalike(c, s.at, varies); later >= 0 {
-			s.all[later].Attempt, s.all[later].Paused = s.restarts, true // so that no further step begins
-			return s.all[later], errors.Join(errLookalike(files, s.all[later]), s.save())
+		if err := s.doubt(c, s.at, varies); err != nil {
+			s.all[s.at].Attempt, s.all[s.at].Paused = s.restarts, true // so that no further step begins
+			return step{}, errors.Join(err, s.save())
 		}
 	}
 	last := len(s.all) - 1
@@ -246,19 +245,15 @@ func (r *runner) signature() signature {
 		return ""
 	}
 	s := &r.script
-	what := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q %q %q %q %q %q",
+	what := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q %q %q %q %q %q %q",
 		dir, r.request.Key, s.specFile, s.container.Image, s.Command, s.In, r.variables(), fileOf("0"), s.binds,
-		r.apptainer.words()))
+		r.apptainer.words(), r.env.Getenv(order.Variable)))
 	details := map[string]string{}
 	for _, variable := range append(os.Environ(), ">="+fileOf("1")) {
 		name, value, _ := strings.Cut(variable, "=")
 		details[strings.ToValidUTF8(name, "?")] = fmt.Sprintf("%x", crc32.ChecksumIEEE([]byte(value)))
 	}
-	c := signature{What: fmt.Sprintf("%x", what), Given: r.request.Key, Output: fileOf("1"), Details: details}
-	if !r.steps.replaced || len(r.steps.all) > 0 { // otherwise it is the only step
-		c.Prepared = r.prepared(fileOf("0"))
-	}
-	return c
+	return signature{What: fmt.Sprintf("%x", what), Given: r.request.Key, Output: fileOf("1"), Details: details}
 }
 
 // enterStep gives this process the key of its step.
@@ -285,6 +280,9 @@ func (r *runner) enterStep(ctx context.Context) (step, error) {
 	e, err := s.enter(r.signature(), salt)
 	if err != nil {
 		return e, err
+	}
+	if s.isFirstTwin() {
+		r.env.Notice("this command is identical to an earlier one, so the job would fail after a requeue; %s", twinHint)
 	}
 	if e.Key != r.request.Key {
 		r.key, r.request.Key = e.Key, e.Key

@@ -6,12 +6,14 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/cmd/internal/batch/order"
 )
 
 // callStep runs a step in an attempt, and returns how it was found. A new one ends as told.
 func callStep(t *testing.T, restarts int, command string, end step) (step, error) {
 	r := attemptOf(t, "7", restarts, io.Discard)
-	r.script.Command, r.steps = []string{command}, &steps{batchScript: batchScript{dir: ".", restarts: restarts}}
+	r.script.Command, r.steps = []string{command}, &steps{batchScript: batchScript{dir: ".", restarts: restarts, order: order.Distinct}}
 	e, err := r.enterStep(t.Context())
 	if err == nil && !e.Ended {
 		r.leaveStep(end)

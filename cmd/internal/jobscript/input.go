@@ -10,7 +10,6 @@ import (
 	"os"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"fermata/cmd/internal/shell"
@@ -71,10 +70,9 @@ const endInputScript = `ln -sfn yes "$state/stdin.end"`
 // Input is the standard input of a job. A regular file is stored in the first guest before the command starts. A pipe
 // may never end, so it is passed on while the command runs. Nil is no input.
 type Input struct {
-	file    *io.SectionReader // nil: it is a pipe
-	hasName bool              // false for a here-document
+	file *io.SectionReader // nil: it is a pipe
 
-	pipe    *sparingReader
+	pipe    io.Reader
 	spool   *os.File // what has been read of it, for guests that go back to a checkpoint; it has no name
 	size    int64    // of spool
 	ended   bool
@@ -102,8 +100,7 @@ func InputOf(stdin io.Reader) (*Input, error) {
 		if info.Size()-at > maxInput {
 			return nil, errTooMuchInput()
 		}
-		hasName := info.Sys().(*syscall.Stat_t).Nlink > 0
-		return &Input{file: io.NewSectionReader(f, at, maxInput), hasName: hasName}, err
+		return &Input{file: io.NewSectionReader(f, at, maxInput)}, err
 	}
 	return nil, nil
 }
@@ -111,19 +108,6 @@ func InputOf(stdin io.Reader) (*Input, error) {
 func errTooMuchInput() error {
 	return fault.WithHint(fault.New(fault.Invalid, "the standard input has more than 1 GiB"),
 		"give the command a file to read, and the job </dev/null")
-}
-
-// Document returns the beginning of a here-document: a file without a name, or a pipe that has ended. It takes nothing
-// out of them, and must precede Await.
-func (in *Input) Document() []byte {
-	switch {
-	case in == nil || in.hasName:
-		return nil
-	case in.pipe != nil:
-		return in.pipe.ifEnded()
-	}
-	text, _ := io.ReadAll(io.NewSectionReader(in.file, 0, lookAhead)) // storeInput reports the error
-	return text
 }
 
 // Taken returns how much of a pipe has been read.

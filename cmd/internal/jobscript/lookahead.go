@@ -23,12 +23,11 @@ const (
 // sparingReader reads a pipe, but leaves the first lookAhead bytes in it until more are asked for. They may be meant
 // for a loop of the job's script, as in "find . | while read".
 type sparingReader struct {
-	pipe     *os.File
-	seen     []byte // the beginning of the pipe, which it still has
-	given    int    // of seen
-	isFull   bool   // its writer cannot go on
-	hasEnded bool   // it has no writer
-	taking   bool
+	pipe   *os.File
+	seen   []byte // the beginning of the pipe, which it still has
+	given  int    // of seen
+	isFull bool   // its writer cannot go on
+	taking bool
 }
 
 func (s *sparingReader) Read(p []byte) (int, error) {
@@ -51,17 +50,6 @@ func (s *sparingReader) Read(p []byte) (int, error) {
 	n := copy(p, s.seen[s.given:])
 	s.given += n
 	return n, nil
-}
-
-// ifEnded returns the beginning of a pipe whose writer ends at once.
-func (s *sparingReader) ifEnded() []byte {
-	if raw, err := s.pipe.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { _ = s.look(int(fd)) }) // Read meets the same errors
-	}
-	if !s.hasEnded {
-		return nil
-	}
-	return s.seen
 }
 
 // awaitMore returns when seen has grown, or io.EOF if it never will.
@@ -89,12 +77,11 @@ func (s *sparingReader) look(fd int) error {
 	if _, err := unix.Poll(hangUp, lookMillis); err != nil && !errors.Is(err, unix.EINTR) {
 		return err
 	}
-	s.hasEnded = hangUp[0].Revents&unix.POLLHUP != 0
 	size, err := unix.IoctlGetInt(fd, unix.TIOCINQ) // FIONREAD
 	switch {
 	case err != nil:
 		return err
-	case size == len(s.seen) && s.hasEnded:
+	case size == len(s.seen) && hangUp[0].Revents&unix.POLLHUP != 0:
 		return io.EOF
 	case size == len(s.seen):
 		return nil
