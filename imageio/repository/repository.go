@@ -77,6 +77,10 @@ type Config struct {
 	// IndexLent, unless nil, returns how much of IndexBytes is used for other things at present.
 	IndexLent func() int64
 
+	// MaxPackAge keeps rounds from relying on packs that were written so long ago. They store those pages again, before
+	// the site purges the packs. 0: no limit.
+	MaxPackAge time.Duration
+
 	// Bases opens base images outside the repository. Default: a basefile.Local.
 	Bases basefile.Finder
 
