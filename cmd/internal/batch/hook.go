@@ -160,6 +160,9 @@ func (h *hook) epilog(ctx context.Context) error { return h.here.end(ctx, h.job.
 func (h *hook) askAgent(ctx context.Context) error {
 	f, _, err := h.here.read()
 	if err == nil {
+		err = f.Source(h.here.config).Refuse()
+	}
+	if err == nil {
 		_, err = identity.Load(string(f.Certificate), string(f.Key), string(f.CA))
 	}
 	if err != nil {

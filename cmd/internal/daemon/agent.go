@@ -105,6 +105,9 @@ when the node has neither an agent nor a guest.`,
 			if err := config.Read(file, &f); err != nil {
 				return err
 			}
+			if err := f.Source(file).Refuse(); err != nil {
+				return err
+			}
 			logger, err := log.logger(env, "agent")
 			if err != nil {
 				return err

@@ -42,7 +42,8 @@ func checkable(env *app.Env, c *cobra.Command, check func(context.Context, strin
 
 With --check, read the configuration as a start would, and list everything that
 cannot work on this machine. This changes nothing, and works while the daemon
-runs. If a check is marked fail!, the exit status is 2 (invalid).
+runs. If a check is marked fail!, the exit status is 2 (invalid). With the file
+of a lab, it enters that daemon's network, so the lab must be running.
 
 A start makes these checks, too, without waiting for them. It logs a warning
 for each problem that does not end the daemon. The repository and the tier are

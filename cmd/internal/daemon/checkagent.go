@@ -40,6 +40,10 @@ func CheckAgent(ctx context.Context, path string) []doctor.Check {
 		c.add("settings", "", err)
 		return c
 	}
+	if err := f.Source(path).Enter(); err != nil {
+		c.add("network", "", err)
+		return c
+	}
 	key := f.Repository.Key
 	f.Repository.Key = config.Key{}
 	cfg, _ := agentConfig(f, hclog.NewNullLogger()) // the key and the certificate have their own checks

@@ -26,6 +26,10 @@ func CheckCoordinator(ctx context.Context, path string) []doctor.Check {
 		c.add("settings", "", err)
 		return c
 	}
+	if err := f.Source(path).Enter(); err != nil {
+		c.add("network", "", err)
+		return c
+	}
 	log := hclog.NewNullLogger()
 	cfg, settingsErr := coordinatorSettings(f, log)
 	cfg.Identity = later.certificate(identity.Peer{Role: identity.RoleCoordinator}, f.Files(), f.Plaintext)

@@ -196,6 +196,9 @@ cannot take checkpoints or restart clusters.`,
 			if err := config.Read(file, &f); err != nil {
 				return err
 			}
+			if err := f.Source(file).Refuse(); err != nil {
+				return err
+			}
 			logger, err := log.logger(env, "coordinator")
 			if err != nil {
 				return err

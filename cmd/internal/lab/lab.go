@@ -12,7 +12,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"os"
 	"os/exec"
@@ -25,6 +24,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"go.yaml.in/yaml/v3"
 
+	"fermata/cmd/internal/lab/labnet"
 	"fermata/imageio/repository"
 	"fermata/imageio/seal"
 	"fermata/nodeagent"
@@ -229,13 +229,8 @@ func Run(ctx context.Context, cfg Config) (err error) {
 // endEarlier ends the daemons that a killed lab left behind in this directory.
 func (l *lab) endEarlier() error {
 	var errs []error
-	for _, pattern := range []string{"coordinator*/coordinator.pid", "nodes/*/agent.pid", "etcd-members/*/etcd.pid"} {
-		files, err := fs.Glob(os.DirFS(l.cfg.Dir), pattern)
-		errs = append(errs, err)
-		for _, file := range files {
-			file = filepath.Join(l.cfg.Dir, file)
-			errs = append(errs, endEarlier(file, filepath.Dir(file)))
-		}
+	for _, file := range labnet.PIDFiles(l.cfg.Dir) {
+		errs = append(errs, endEarlier(file, filepath.Dir(file)))
 	}
 	return errors.Join(errs...)
 }

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/cmd/internal/container/site"
+	"fermata/cmd/internal/lab/labnet"
 )
 
 // Ports in the lab's namespaces. They are the same on all nodes, which have different
@@ -19,8 +20,8 @@ const (
 	portCoordinator = 7410
 	portAgent       = 7420
 	portFabric      = 7421
-	portEtcd        = 7430 // of the first member; the others have the next ports
-	portEtcdPeer    = 7440 // likewise
+	portEtcd        = labnet.EtcdPort // of the first member; the others have the next ports
+	portEtcdPeer    = 7440            // likewise
 )
 
 // layout returns the paths of a lab's files. dir is the lab's directory.

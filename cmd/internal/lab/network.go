@@ -11,11 +11,9 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"fermata/cmd/internal/lab/labnet"
 	"fermata/protocol/thread"
 )
-
-// bridgeName is the name of the underlay's bridge in the lab's network namespace.
-const bridgeName = "underlay"
 
 // underlay is the network between the lab's nodes. It consists of a bridge in the lab's
 // network namespace, and a namespace for each node that a veth pair connects to the bridge.
@@ -34,7 +32,7 @@ type host struct {
 }
 
 // hubAddress returns the underlay address of the lab itself, where a single coordinator or etcd listens.
-func hubAddress() net.IP { return net.IPv4(10, 99, 0, 1) }
+func hubAddress() net.IP { return labnet.Address(1) }
 
 // newUnderlay creates the bridge in the current namespace, which must be the lab's own.
 func newUnderlay() (*underlay, error) {
@@ -45,7 +43,7 @@ func newUnderlay() (*underlay, error) {
 	if err := netlink.LinkSetUp(lo); err != nil {
 		return nil, fmt.Errorf("bring up loopback: %w", err)
 	}
-	br := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: bridgeName}}
+	br := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: labnet.Bridge}}
 	if err := netlink.LinkAdd(br); err != nil {
 		return nil, fmt.Errorf("add bridge: %w", err)
 	}
@@ -63,8 +61,6 @@ func addrOf(ip net.IP) *netlink.Addr {
 }
 
 const (
-	// underlayMTU has room for the VXLAN encapsulation of a frame of 1500 bytes.
-	underlayMTU = 1600
 	// firstVNI is the VXLAN network identifier of the first bridge. The next bridges have the
 	// next numbers.
 	firstVNI  = 100
@@ -72,8 +68,8 @@ const (
 )
 
 // nodeAddress returns the address of node i, counted from 0, and headAddress that of one of several coordinators.
-func nodeAddress(i int) net.IP { return net.IPv4(10, 99, 0, byte(11+i)) }
-func headAddress(i int) net.IP { return net.IPv4(10, 99, 0, byte(2+i)) }
+func nodeAddress(i int) net.IP { return labnet.Address(byte(11 + i)) }
+func headAddress(i int) net.IP { return labnet.Address(byte(2 + i)) }
 
 // addBridge creates a bridge on a node, and connects it by VXLAN to the bridges of the same
 // name on the other nodes. index is the bridge's position in Config.Bridges.
@@ -126,9 +122,9 @@ func (u *underlay) addHost(hubEnd string, ip net.IP) (_ host, err error) {
 			err = errors.Join(err, ns.Close())
 		}
 	}()
-	const nodeEnd = "eth0"
+	const nodeEnd = labnet.Port
 	veth := &netlink.Veth{
-		LinkAttrs:     netlink.LinkAttrs{Name: hubEnd, MasterIndex: u.bridge.Index, MTU: underlayMTU},
+		LinkAttrs:     netlink.LinkAttrs{Name: hubEnd, MasterIndex: u.bridge.Index, MTU: labnet.MTU},
 		PeerName:      nodeEnd,
 		PeerNamespace: netlink.NsFd(int(ns)),
 	}
@@ -152,7 +148,7 @@ func (u *underlay) addHost(hubEnd string, ip net.IP) (_ host, err error) {
 			if err := h.AddrAdd(link, addrOf(ip)); err != nil {
 				return host{}, fmt.Errorf("set the address of %s: %w", hubEnd, err)
 			}
-			if err := h.LinkSetMTU(link, underlayMTU); err != nil {
+			if err := h.LinkSetMTU(link, labnet.MTU); err != nil {
 				return host{}, fmt.Errorf("set the MTU of %s: %w", hubEnd, err)
 			}
 		}

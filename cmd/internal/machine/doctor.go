@@ -63,6 +63,9 @@ containers, it checks the kernel, the cache and the programs that they need.`,
 			var coordinator config.Coordinator
 			_ = config.Read(filepath.Join(dir, "coordinator.yaml"), &coordinator)
 			_ = config.Read(filepath.Join(dir, "agent.yaml"), &cfg.Agent)
+			// If that fails, the checks of the daemons say why.
+			_ = cfg.Agent.Source(filepath.Join(dir, "agent.yaml")).Enter()
+			_ = coordinator.Source(filepath.Join(dir, "coordinator.yaml")).Enter()
 			cfg.Certificates = certificatesOf(certs, cfg.Agent, coordinator)
 			if !noGuest {
 				var err error

@@ -39,6 +39,9 @@ func readSelf(file string) (self, error) {
 	if err := config.Read(file, &f); err != nil {
 		return self{}, err
 	}
+	if err := f.Source(file).Enter(); err != nil {
+		return self{}, err
+	}
 	s := self{f.Name, f.Coordinators, grpc.WithTransportCredentials(insecure.NewCredentials())}
 	if !f.Plaintext {
 		files := f.Files()

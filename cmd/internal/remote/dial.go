@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"fermata/cmd/internal/lab/labnet"
 	"fermata/protocol/api"
 	"fermata/protocol/client"
 )
@@ -19,8 +20,11 @@ type Conn struct {
 // stream.
 func (c *Conn) Close() error { return c.Client.Close() }
 
-// Dial connects to the leading coordinator, as client.Dial does.
+// Dial connects to the leading coordinator, as client.Dial does. It refuses the addresses of a lab from outside it.
 func Dial(ctx context.Context, t Target) (*Conn, error) {
+	if err := (labnet.Source{Addresses: t.Addresses, Certificate: t.Files.Cert}).Refuse(); err != nil {
+		return nil, err
+	}
 	c, err := client.Dial(ctx, t.config())
 	if err != nil {
 		return nil, err
