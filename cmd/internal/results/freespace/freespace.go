@@ -7,11 +7,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/internal/quota"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 )
 
-// Check returns an error of the class fault.NoSpace if need exceeds the free space of a directory or the user's quota.
+// Check returns an error of the class fault.NoSpace if need exceeds the free space of a directory or a quota.
 func Check(path string, need Room) error {
 	dir, err := os.Open(path)
 	if err != nil {
@@ -32,7 +33,13 @@ func Check(path string, need Room) error {
 	if err := need.fitsIn(free, path, "its file system"); err != nil {
 		return err
 	}
-	return need.fitsIn(quotaOf(dir), path, "your quota")
+	quotas, err := quota.On(path)
+	for _, q := range quotas {
+		if err := need.fitsIn(Room{q.Bytes.Left(), q.Files.Left()}, path, "the quota of "+text.Shown(q.Of)); err != nil {
+			return err
+		}
+	}
+	return err
 }
 
 // Room is an amount of space on a file system.
