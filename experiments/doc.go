@@ -12,5 +12,6 @@
 //	result      the format of results, and their statistics
 //	figures     writes the figures in the documents from the kept results
 //
-// Package internal/world gives a lab a mirror and a name server to reach through NAT.
+// Package internal/world gives a lab a mirror and a name server to reach through NAT. Package internal/cephfs
+// runs a private CephFS.
 package experiments

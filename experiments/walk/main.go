@@ -17,6 +17,7 @@ import (
 	"strings"
 	"time"
 
+	"fermata/experiments/internal/cephfs"
 	"fermata/experiments/internal/containers"
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
@@ -62,6 +63,7 @@ func parse(args []string, stderr io.Writer) (o options, asJSON bool, err error) 
 	flags.StringVar(&o.bundle, "bundle", "", "only write fermata and guest to this `directory`, for another machine")
 	flags.StringVar(&o.Accel, "accel", "tcg", "tcg or kvm")
 	flags.IntVar(&o.Slow, "slow", 1, "multiply leases and time limits by this `factor`, for a slow or busy machine")
+	flags.BoolVar(&o.Ceph, "ceph", false, "keep the repository on a private CephFS, and add its faults to the steps")
 	without := flags.String("without", "", "`steps` to leave out, with commas: "+strings.Join(optionalSteps(), ", "))
 	favour := flags.String("favour", "", "`steps` to take often, with commas")
 	asJSON, err = result.ParseFlags(flags, args, func() error {
@@ -73,7 +75,7 @@ func parse(args []string, stderr io.Writer) (o options, asJSON bool, err error) 
 		return o.check()
 	})
 	flags.Visit(func(f *flag.Flag) {
-		if slices.Contains([]string{"fermata", "guest", "guest-dir", "accel", "slow", "without", "favour"}, f.Name) {
+		if slices.Contains(strings.Fields("fermata guest guest-dir accel slow ceph without favour"), f.Name) {
 			o.repeat += fmt.Sprintf(" -%s=%s", f.Name, f.Value)
 		}
 	})
@@ -123,7 +125,11 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if o.bundle != "" {
 		return o.build(ctx, o.bundle)
 	}
-	if err := result.Need([]string{result.QEMU, "ip", "nsenter", "mount"}); err != nil {
+	needs := []string{result.QEMU, "ip", "nsenter", "mount"}
+	if o.Ceph {
+		needs = append(needs, cephfs.Programs()...)
+	}
+	if err := result.Need(needs); err != nil {
 		return err
 	}
 	programs, err := os.MkdirTemp("", "fermata-walk-")

@@ -105,6 +105,11 @@ func walkSeed(ctx context.Context, cfg walker.Config, progress io.Writer) (out o
 			err = errors.Join(err, os.RemoveAll(cfg.Dir))
 		}
 	}()
+	return walkIn(ctx, cfg, progress)
+}
+
+// walkIn is walkSeed in the directory of cfg itself.
+func walkIn(ctx context.Context, cfg walker.Config, progress io.Writer) (out outcome, err error) {
 	log, err := os.Create(filepath.Join(cfg.Dir, logName))
 	if err != nil {
 		return out, err

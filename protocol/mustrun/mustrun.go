@@ -39,6 +39,7 @@ const (
 	FUSE       Tier = "fuse"        // root, and /dev/fuse opens
 	Loop       Tier = "loop"        // root, losetup, and a free loop device
 	Gluster    Tier = "gluster"     // root, and glusterd and mount.glusterfs in PATH
+	Ceph       Tier = "ceph"        // root, and the daemons of Ceph and ceph-fuse in PATH; only for long tests
 	Etcd       Tier = "etcd"        // etcd in PATH
 	Slurm      Tier = "slurm"       // root, and slurmctld, slurmd, sbatch and munged in PATH
 	Libvirt    Tier = "libvirt"     // libvirtd and virsh in PATH
@@ -56,8 +57,8 @@ const (
 // Tiers lists every tier.
 func Tiers() []Tier {
 	return []Tier{
-		Root, QEMU, KVM, HugePages, UFFD, KSM, Swap, GuardPages, AVX, NetNS, FUSE, Loop, Gluster, Etcd, Slurm, Libvirt,
-		Cgroup, Tools, Site, SSH, Prometheus, Browser, Containers, OVMF, GuestImage,
+		Root, QEMU, KVM, HugePages, UFFD, KSM, Swap, GuardPages, AVX, NetNS, FUSE, Loop, Gluster, Ceph, Etcd, Slurm,
+		Libvirt, Cgroup, Tools, Site, SSH, Prometheus, Browser, Containers, OVMF, GuestImage,
 	}
 }
 

@@ -60,6 +60,8 @@ func probe(tier Tier) error {
 		return err
 	case Gluster:
 		return errors.Join(probeNetNS(), probeFUSE(), inPath("glusterd", "gluster", "mount.glusterfs"))
+	case Ceph:
+		return errors.Join(probeNetNS(), probeFUSE(), inPath("ceph-mon", "ceph-mgr", "ceph-osd", "ceph-mds", "ceph-fuse"))
 	case Etcd:
 		_, err := exec.LookPath("etcd")
 		return err

@@ -8,11 +8,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+
+	"fermata/experiments/internal/cephfs"
 )
 
 // Host is the head or a node: a daemon with its own network and mounts.
 type Host struct {
 	Name string
+	Ceph *cephfs.Client // nil without Config.Ceph
 
 	rig     *Rig
 	address string

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"fermata/experiments/internal/cephfs"
 	"fermata/protocol/client"
 	"fermata/protocol/identity"
 )
@@ -27,8 +28,9 @@ type Config struct {
 	Dir     string // for the logs; exists
 	Lease   time.Duration
 	Encrypt bool
-	TierMiB int // 0: no tiers
-	NodeMiB int // the memory that each node offers
+	Ceph    bool // the repository is on CephFS, and not on a tmpfs
+	TierMiB int  // 0: no tiers
+	NodeMiB int  // the memory that each node offers
 	Nodes   []NodeConfig
 
 	ContainerKernel string // the site's, as a name for Path; optional
@@ -44,6 +46,7 @@ type NodeConfig struct {
 type Rig struct {
 	Head  *Host // runs the coordinator with its etcd, and the commands
 	Nodes []*Host
+	Ceph  *cephfs.FS // nil without Config.Ceph
 
 	cfg Config
 }
@@ -56,7 +59,7 @@ func Start(ctx context.Context, cfg Config) (*Rig, error) {
 		r.Nodes = append(r.Nodes,
 			&Host{Name: fmt.Sprint("n", i+1), rig: r, address: fmt.Sprint("10.99.0.", 11+i), role: Agent})
 	}
-	for _, part := range []func() error{enter, r.mount, r.createRepository, r.configure} {
+	for _, part := range []func() error{enter, r.mount, r.configure} {
 		if err := part(); err != nil {
 			return nil, err
 		}
@@ -65,6 +68,16 @@ func Start(ctx context.Context, cfg Config) (*Rig, error) {
 		if err := h.connect(); err != nil {
 			return nil, err
 		}
+	}
+	if cfg.Ceph {
+		if err := r.mountCeph(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err := r.createRepository(ctx); err != nil {
+		return nil, err
+	}
+	for _, h := range r.Hosts() {
 		go h.supervise(ctx)
 	}
 	return r, nil
@@ -98,15 +111,15 @@ func (r *Rig) Command(ctx context.Context, args ...string) *exec.Cmd {
 	return cmd
 }
 
-func (r *Rig) createRepository() error {
-	args := []string{"repo", "create", r.Head.Dir(Repository)}
+func (r *Rig) createRepository(ctx context.Context) error {
+	args := []string{r.cfg.Fermata, "repo", "create", r.Head.Dir(Repository)}
 	if r.cfg.Encrypt {
 		if err := run(exec.Command(r.cfg.Fermata, "repo", "key", "create", r.Path("repository.key"))); err != nil {
 			return err
 		}
 		args = append(args, "--key-file", r.Path("repository.key"))
 	}
-	return run(exec.Command(r.cfg.Fermata, args...))
+	return run(r.Head.command(ctx, args...))
 }
 
 const (

@@ -54,8 +54,11 @@ func mountTmpfs(dir, options string) error {
 	return os.NewSyscallError("mount "+dir, unix.Mount("tmpfs", dir, "tmpfs", 0, roomy+",mode=700"+options))
 }
 
-// Fill shrinks a volume until it has only so many pages free, and at least one in all.
+// Fill shrinks a volume until it has only so many pages free, and at least one in all. CephFS gets a quota instead.
 func (h *Host) Fill(v Volume, free uint64) (Undo, error) {
+	if v == Repository && h.Ceph != nil {
+		return h.rig.fillCeph(int64(free) * int64(os.Getpagesize()))
+	}
 	resize := func(size string) error {
 		return os.NewSyscallError("resize "+h.Dir(v), unix.Mount("", h.Dir(v), "", unix.MS_REMOUNT, size))
 	}

@@ -20,6 +20,7 @@ const (
 	statusNotFound    = 3
 	statusBusy        = 6
 	statusUnavailable = 7
+	statusNoSpace     = 8
 	statusCorrupt     = 10
 	statusAborted     = 11
 	statusDeadline    = 12

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fermata/coordinator/history"
+	"fermata/experiments/walk/internal/guest"
 	"fermata/experiments/walk/internal/model"
 	"fermata/protocol/api"
 )
@@ -20,9 +21,11 @@ const maxAttempts = 3
 var errRepaired = errors.New("a cluster had to be repaired")
 
 // rest brings the installation to rest, questions the guests, and has the turn judged.
-func (w *walker) rest(ctx context.Context, r *rand.Rand) error {
+func (w *walker) rest(ctx context.Context, r *rand.Rand) error { return w.restAfter(ctx, drawWork(r)) }
+
+// restAfter is rest with the work that the guests are asked to do.
+func (w *walker) restAfter(ctx context.Context, work guest.Work) error {
 	before := w.clusters
-	work := drawWork(r)
 	err := w.await(ctx, model.SilentGuest, func() error {
 		if err := w.await(ctx, model.Stuck, func() error { return w.settle(ctx) }); err != nil {
 			return err

@@ -28,6 +28,7 @@ const (
 	reveals                      // likewise
 	tiered                       // needs tiers
 	contained                    // needs a container
+	ceph                         // needs CephFS
 	saved                        // the cluster first gets a stable checkpoint, unless it has one
 	undrained                    // it mostly gets a transient one, too, if there are tiers
 	leads                        // always begins before the step that it disturbs
@@ -41,6 +42,7 @@ const (
 	onLazy
 
 	ofCampaign = saved | lengthy | onRepo | onLazy
+	ofCeph     = ceph | staple | lasts | onRepo
 )
 
 var steps = []step{
@@ -110,8 +112,11 @@ var steps = []step{
 	{"tier-absent", plan.Fault, 4, lasts | tiered | onTier, nil, hide(rig.Tier)},
 	{"state-full", plan.Fault, 3, lasts | onLazy, nil, fill(rig.State)},
 	{"state-absent", plan.Fault, 2, lasts, nil, hide(rig.State)},
-	{"repo-full", plan.Fault, 5, lasts | onRepo, nil, fill(rig.Repository)},
-	{"repo-absent", plan.Fault, 4, lasts | onRepo, nil, hide(rig.Repository)},
+	{"repo-full", plan.Fault, 5, lasts | onRepo, nil, onStorage(fill(rig.Repository))},
+	{"repo-absent", plan.Fault, 4, lasts | onRepo, nil, onStorage(hide(rig.Repository))},
+	{"mds-freeze", plan.Fault, 5, ofCeph, nil, onStorage(outage((*act).freezeServer).hold)},
+	{"mds-kill", plan.Fault, 4, ofCeph, nil, onStorage(outage((*act).killServer).hold)},
+	{"evict", plan.Fault, 6, ofCeph, nil, onStorage(outage((*act).evictAny).hold)},
 	{"etcd-restore", plan.Solo, 1, 0, nil, (*act).restoreEtcd},
 }
 
@@ -137,7 +142,7 @@ func (w *walker) options() (all []plan.Option) {
 			s.weight, s.traits = favouredWeight, s.traits|staple
 		}
 		possible := (s.traits&tiered == 0 || w.Settings.TierMiB > 0) && (s.traits&contained == 0 || w.Settings.Container)
-		if possible && !slices.Contains(w.Without, s.name) {
+		if possible && (s.traits&ceph == 0 || w.Ceph) && !slices.Contains(w.Without, s.name) {
 			all = append(all, plan.Option{
 				Name: s.name, Role: s.role, Weight: s.weight, Subjects: uint(s.traits & (onTier | onRepo | onRound | onLazy)),
 				Staple: s.traits&staple != 0, Claims: s.traits&claims != 0, Reveals: s.traits&reveals != 0,

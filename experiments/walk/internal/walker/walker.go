@@ -28,7 +28,8 @@ type Config struct {
 	GuestDir        string // of "make guests"
 	Dir             string // for the logs
 	Accel           string
-	Slow            int // factor for the lease and all time limits
+	Slow            int  // factor for the lease and all time limits
+	Ceph            bool // the repository is on CephFS
 
 	Seed     uint64
 	Steps    int       // without those that are skipped
@@ -38,6 +39,7 @@ type Config struct {
 	Favour   []string  // steps to take often
 	Settings plan.Settings
 	Script   []plan.Move // if set, replaces the moves of the seed
+	Drills   []Drill     // likewise; they need Ceph
 }
 
 // walker is a walk in progress.
@@ -49,6 +51,7 @@ type walker struct {
 	log    func(format string, args ...any)
 
 	sources sources
+	storage sync.Mutex // held during a fault of CephFS
 
 	// These change only while no step runs.
 	client    *client.Client
@@ -120,7 +123,12 @@ func (w *walker) walk(ctx context.Context) error {
 			return err
 		}
 	}
-	for w.Script == nil && w.tally.Moves < w.Steps && w.hasTime() {
+	for _, d := range w.Drills {
+		if err := w.drill(ctx, d); err != nil {
+			return err
+		}
+	}
+	for w.Script == nil && w.Drills == nil && w.tally.Moves < w.Steps && w.hasTime() {
 		if err := w.move(ctx, chooser.Next()); err != nil {
 			return err
 		}
