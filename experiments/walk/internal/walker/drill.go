@@ -79,8 +79,8 @@ func (a *act) pruneToOne() error {
 
 // countRequests counts a checkpoint that has predecessors on the same nodes, and a restart on other nodes.
 func (a *act) countRequests() error {
-	// The count includes what the daemons do just after they have answered.
-	const aftermath = time.Second
+	// The count includes what the daemons do after they have answered. Nodes search for packs 2 s after a restart.
+	const aftermath = 6 * time.Second
 	counted := func(row string, part func() error) func() error {
 		return func() error {
 			requests, err := a.rig.Ceph.Count(func() error { return cmp.Or(part(), wait.For(a.ctx, aftermath)) })
