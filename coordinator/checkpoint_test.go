@@ -37,6 +37,7 @@ func TestCheckpoint_ReportsAndIsListedTheSame(t *testing.T) {
 		done.GetResumedUs() == 0 || done.GetDurableUs() <= done.GetResumedUs() || done.GetQemuVersion() != "7.2.22" {
 		t.Errorf("checkpoint: %v", done)
 	}
+	done.DurableUs, done.CommitUs = done.GetDurableUs()-done.GetCommitUs(), 0 // no manifest can know its own commit
 	for _, id := range []string{done.GetId()} {
 		shown, err := c.GetCheckpoint(t.Context(), &api.GetCheckpointRequest{Id: id})
 		if err != nil {
@@ -54,6 +55,7 @@ func TestCheckpoint_ReportsAndIsListedTheSame(t *testing.T) {
 	if again.GetEpoch() <= done.GetEpoch() {
 		t.Errorf("epoch %d after %d, want a newer one", again.GetEpoch(), done.GetEpoch())
 	}
+	again.DurableUs, again.CommitUs = again.GetDurableUs()-again.GetCommitUs(), 0
 	list, err := c.ListCheckpoints(t.Context(), &api.ListCheckpointsRequest{})
 	if err != nil {
 		t.Fatal(err)

@@ -26,6 +26,7 @@ type OutcomeStore struct {
 	skew    time.Duration // immutable; maximum time between the first and the last cut; 0: bounded by the pause budget
 
 	manifest *manifest.Manifest // nil until Commit has composed it
+	commit   record.Commit
 }
 
 var _ rounds.OutcomeStore = (*OutcomeStore)(nil)
@@ -42,7 +43,7 @@ func (a *Archive) Closing(id round.ID) *OutcomeStore { return &OutcomeStore{arch
 
 // Checkpoint returns the checkpoint that was committed.
 func (o *OutcomeStore) Checkpoint() (*api.Checkpoint, error) {
-	done, err := record.Checkpoint(o.manifest)
+	done, err := o.commit.Checkpoint(o.manifest, o.taken.Begun)
 	return done, fault.Wrap(fault.Internal, err, "")
 }
 
@@ -65,7 +66,7 @@ func (o *OutcomeStore) Commit(ctx context.Context, e rounds.Evidence) (round.Out
 		}
 		o.manifest = m
 	}
-	return outcomeOf(round.Committed, o.archive.storage(ctx).Commit(ctx, o.manifest))
+	return o.noted(outcomeOf(round.Committed, o.archive.storage(ctx).Commit(ctx, o.manifest)))
 }
 
 // Compose returns the manifest of a round. The other arguments are those of Archive.Outcome.
@@ -85,7 +86,14 @@ func Compose(t record.Taken, e rounds.Evidence, skew time.Duration) (*manifest.M
 
 // Abort implements rounds.OutcomeStore.
 func (o *OutcomeStore) Abort(ctx context.Context, reason string) (round.Outcome, error) {
-	return outcomeOf(round.Aborted, o.archive.storage(ctx).Abort(ctx, o.id.Cluster, uint64(o.id.Epoch), reason))
+	err := o.archive.storage(ctx).Abort(ctx, o.id.Cluster, uint64(o.id.Epoch), reason)
+	return o.noted(outcomeOf(round.Aborted, err))
+}
+
+// noted passes an outcome on. An abort, too, may be the first to hear of the commit.
+func (o *OutcomeStore) noted(outcome round.Outcome, err error) (round.Outcome, error) {
+	o.commit.Note(outcome)
+	return outcome, err
 }
 
 // outcomeOf returns the outcome that the repository holds. err is what it answered when it was

@@ -37,6 +37,7 @@ type Outcome struct {
 	Scheduled *spec.Spec
 
 	manifest *manifest.Manifest
+	decided  record.Commit
 	wakes    bool // the keeper has something new to do
 }
 
@@ -69,6 +70,7 @@ func (o *Outcome) Commit(ctx context.Context, e rounds.Evidence) (_ round.Outcom
 	err = o.Tiers.update(ctx, t.Cluster, func(c *store.Cluster) error { return o.commit(c, k, e.Images) })
 	switch {
 	case err == nil:
+		o.decided.Note(round.Committed)
 		if o.wakes {
 			o.Tiers.Wake(t.Cluster)
 		}
@@ -126,6 +128,7 @@ func (o *Outcome) Abort(ctx context.Context, _ string) (round.Outcome, error) {
 	case err != nil:
 		return round.OutcomeNone, fmt.Errorf("%w: %w", rounds.ErrUnheard, err)
 	case committed:
+		o.decided.Note(round.Committed)
 		return round.Committed, nil
 	}
 	return round.Aborted, nil
@@ -133,7 +136,7 @@ func (o *Outcome) Abort(ctx context.Context, _ string) (round.Outcome, error) {
 
 // Checkpoint returns the checkpoint that was committed.
 func (o *Outcome) Checkpoint() (*api.Checkpoint, error) {
-	done, err := record.Checkpoint(o.manifest)
+	done, err := o.decided.Checkpoint(o.manifest, o.Taken.Begun)
 	if err != nil {
 		return nil, fault.Wrap(fault.Internal, err, "")
 	}

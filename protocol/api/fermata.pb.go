@@ -6748,9 +6748,12 @@ type Checkpoint struct {
 	// nodes. Across machines it is only as accurate as their synchronisation.
 	SkewUs    uint64 `protobuf:"varint,6,opt,name=skew_us,json=skewUs,proto3" json:"skew_us,omitempty"`
 	ResumedUs uint64 `protobuf:"varint,7,opt,name=resumed_us,json=resumedUs,proto3" json:"resumed_us,omitempty"` // from the request until all guests ran again
-	// durable_us is the time from the request until just before the commit record was written.
-	// The record contains this value, so the value cannot include writing the record.
-	DurableUs    uint64 `protobuf:"varint,8,opt,name=durable_us,json=durableUs,proto3" json:"durable_us,omitempty"`
+	// durable_us is the time from the request until the checkpoint was committed. If commit_us is 0, it ends where the
+	// commit began.
+	DurableUs uint64 `protobuf:"varint,8,opt,name=durable_us,json=durableUs,proto3" json:"durable_us,omitempty"`
+	// commit_us is the part of durable_us that the commit took. The commit record cannot contain it, so only the call
+	// that has taken or drained the checkpoint reports it.
+	CommitUs     uint64 `protobuf:"varint,45,opt,name=commit_us,json=commitUs,proto3" json:"commit_us,omitempty"`
 	RawBytes     uint64 `protobuf:"varint,9,opt,name=raw_bytes,json=rawBytes,proto3" json:"raw_bytes,omitempty"` // memory and disks of all guests
 	NonZeroBytes uint64 `protobuf:"varint,10,opt,name=non_zero_bytes,json=nonZeroBytes,proto3" json:"non_zero_bytes,omitempty"`
 	// unique_bytes is the size of the distinct non-zero pages of this checkpoint. Only
@@ -6868,6 +6871,13 @@ func (x *Checkpoint) GetResumedUs() uint64 {
 func (x *Checkpoint) GetDurableUs() uint64 {
 	if x != nil {
 		return x.DurableUs
+	}
+	return 0
+}
+
+func (x *Checkpoint) GetCommitUs() uint64 {
+	if x != nil {
+		return x.CommitUs
 	}
 	return 0
 }
@@ -14149,7 +14159,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a;\n" +
 	"\rRefusalsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xe1\a\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xfe\a\n" +
 	"\n" +
 	"Checkpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -14162,6 +14172,7 @@ const file_fermata_proto_rawDesc = "" +
 	"resumed_us\x18\a \x01(\x04R\tresumedUs\x12\x1d\n" +
 	"\n" +
 	"durable_us\x18\b \x01(\x04R\tdurableUs\x12\x1b\n" +
+	"\tcommit_us\x18- \x01(\x04R\bcommitUs\x12\x1b\n" +
 	"\traw_bytes\x18\t \x01(\x04R\brawBytes\x12$\n" +
 	"\x0enon_zero_bytes\x18\n" +
 	" \x01(\x04R\fnonZeroBytes\x12!\n" +

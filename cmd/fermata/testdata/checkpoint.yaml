@@ -10,7 +10,8 @@ max_pause_ms: 4.1
 max_silent_ms: 4.7
 skew_ms: 1.25
 resumed_ms: 8.4
-durable_ms: 1840
+durable_ms: 1900
+commit_ms: 60
 estimate_ms: 0
 raw_bytes: 805306368
 non_zero_bytes: 209715200

@@ -225,7 +225,10 @@ func (s *Server) TakeCheckpoint(r *api.CheckpointRequest, stream grpc.ServerStre
 	if err != nil || s.Silent {
 		return err
 	}
-	return send(stream, &api.Event{Result: &api.Event_Checkpoint{Checkpoint: Checkpoints()[0]}})
+	taken := Checkpoints()[0]
+	taken.CommitUs = 60_000
+	taken.DurableUs += taken.CommitUs
+	return send(stream, &api.Event{Result: &api.Event_Checkpoint{Checkpoint: taken}})
 }
 
 // CancelCheckpoint ends a call that Hold delays.

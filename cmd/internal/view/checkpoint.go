@@ -30,9 +30,10 @@ type Checkpoint struct {
 	MaxPauseMS       float64  `json:"max_pause_ms"`            // the longest pause of a guest
 	MaxSilentMS      float64  `json:"max_silent_ms,omitempty"` // the longest time in which a guest received no frames, including its pause
 	SkewMS           float64  `json:"skew_ms"`
-	ResumedMS        float64  `json:"resumed_ms"`  // from the request until all guests ran again
-	DurableMS        float64  `json:"durable_ms"`  // from the request until the commit
-	EstimateMS       float64  `json:"estimate_ms"` // durable_ms, as the cost model had expected it; 0: unknown
+	ResumedMS        float64  `json:"resumed_ms"`          // from the request until all guests ran again
+	DurableMS        float64  `json:"durable_ms"`          // from the request until the end of the commit; without commit_ms, until its start
+	CommitMS         float64  `json:"commit_ms,omitempty"` // the commit's part of it, which only the command that commits knows
+	EstimateMS       float64  `json:"estimate_ms"`         // durable_ms, as the cost model had expected it; 0: unknown
 	RawBytes         uint64   `json:"raw_bytes"`
 	NonZeroBytes     uint64   `json:"non_zero_bytes"`
 	UniqueBytes      uint64   `json:"unique_bytes,omitempty"` // distinct pages; 0 if they were not counted
@@ -147,6 +148,7 @@ func OfCheckpoint(m *api.Checkpoint) Checkpoint {
 		QEMUVersion: m.GetQemuVersion(),
 		Cut:         word("CUT_", m.GetCut().String()),
 		SkewMS:      millis(m.GetSkewUs()), ResumedMS: millis(m.GetResumedUs()), DurableMS: millis(m.GetDurableUs()), EstimateMS: millis(m.GetEstimateUs()),
+		CommitMS: millis(m.GetCommitUs()),
 		RawBytes: m.GetRawBytes(), NonZeroBytes: m.GetNonZeroBytes(),
 		UniqueBytes: m.GetUniqueBytes(), NewBytes: m.GetNewBytes(), StoredBytes: m.GetStoredBytes(),
 		FramesRecorded: m.GetFramesRecorded(), ChannelsRecorded: m.GetChannelsRecorded(), Damage: m.GetDamage(),
@@ -197,7 +199,7 @@ func ofGuestReport(m *api.GuestReport) GuestPart {
 
 // WriteTable writes one line for each checkpoint.
 func (d Checkpoints) WriteTable(w io.Writer) error {
-	rows := render.NewRows("ID", "CREATED", "GUESTS", "PAUSE ms", "SILENT ms", "SKEW ms", "DURABLE ms", "DATA", "STORED", "FRAMES", "LABEL", "DAMAGE")
+	rows := render.NewRows("ID", "CREATED", "GUESTS", "PAUSE ms", "SILENT ms", "SKEW ms", "WRITTEN ms", "DATA", "STORED", "FRAMES", "LABEL", "DAMAGE")
 	for _, c := range d.Checkpoints {
 		if c.Level == api.LevelTransient { // only the nodes know the rest
 			rows.Add(c.ID, render.Time(c.Created.Time), "", "", "", "", c.Level, "", render.Bytes(c.StoredBytes), "", c.Label, "")
@@ -207,6 +209,15 @@ func (d Checkpoints) WriteTable(w io.Writer) error {
 			render.Millis(c.DurableMS), render.Bytes(c.NonZeroBytes), render.Bytes(c.StoredBytes), c.FramesRecorded, c.Label, c.Damage)
 	}
 	return rows.Write(w)
+}
+
+// untilDurable says whether the time includes the commit, which takes seconds on some file systems.
+func (c Checkpoint) untilDurable() string {
+	text := render.Millis(c.DurableMS) + " ms after the request"
+	if c.CommitMS == 0 {
+		return text + ", plus the commit"
+	}
+	return text + ", with " + render.Millis(c.CommitMS) + " ms for the commit"
 }
 
 // WriteTable writes the checkpoint and the phases of each guest's pause. For a damaged
@@ -232,7 +243,7 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 	if c.Level == api.LevelTransient {
 		f.Add("level", "transient: in the tiers of the nodes, not in the repository")
 		if when = "replicated"; len(c.Guests) == 0 { // only the nodes know the rest
-			f.Add(when, render.Millis(c.DurableMS)+" ms after the request")
+			f.Add(when, c.untilDurable())
 			return f.Write(w)
 		}
 	}
@@ -248,7 +259,7 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 		f.Add("spilled", render.Bytes(spilled)+" beyond capture_mib, to the nodes' disks")
 	}
 	c.addPause(&f)
-	durable := render.Millis(c.DurableMS) + " ms after the request"
+	durable := c.untilDurable()
 	if c.EstimateMS > 0 {
 		durable += " (estimate: " + render.Millis(c.EstimateMS) + " ms)"
 	}
