@@ -65,6 +65,8 @@ func (d *hangingDisk) Link(oldName, newName string) error {
 
 func (d *hangingDisk) SyncDir(name string) error { d.meet(); return d.OS.SyncDir(name) }
 
+func (d *hangingDisk) SyncName(name string) error { d.meet(); return d.OS.SyncName(name) }
+
 // soon is half of the time that a round has to resume its guests.
 const soon = 7 * time.Second
 

@@ -102,6 +102,17 @@ func (d *Disk) Mkdir(name string) error {
 // SyncDir implements vfs.FS.
 func (d *Disk) SyncDir(string) error { return nil }
 
+// SyncName implements vfs.FS.
+func (d *Disk) SyncName(string) error { return nil }
+
+// Truncate implements vfs.FS.
+func (d *Disk) Truncate(name string, size int64) error {
+	if err := d.meet(true); err != nil {
+		return &os.PathError{Op: "truncate", Path: name, Err: err}
+	}
+	return os.Truncate(name, size)
+}
+
 // List implements vfs.FS.
 func (d *Disk) List(name string) ([]string, error) {
 	if err := d.meet(false); err != nil {

@@ -45,5 +45,5 @@ func (c *Catalog) bury(ctx context.Context, e manifest.Round) error {
 		}
 		// Another deletion was faster, and its sweep has removed our temporary file.
 	}
-	return c.files.FS.SyncDir(dir)
+	return c.files.FS.SyncName(c.outcomePath(e))
 }

@@ -219,7 +219,7 @@ func (c *Catalog) SettledOutcome(e manifest.Round) (Record, error) {
 	if err != nil || rec.Outcome == OutcomeNone {
 		return rec, err
 	}
-	if err := c.files.FS.SyncDir(c.clusterDir(e.Cluster)); err != nil {
+	if err := c.files.FS.SyncName(c.outcomePath(e)); err != nil {
 		return Record{}, fmt.Errorf("outcome of %s: sync directory: %w", e, err)
 	}
 	return rec, nil

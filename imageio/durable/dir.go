@@ -131,7 +131,7 @@ func (d *Dir) Write(temp, path string, data []byte) error {
 	if err := d.FS.Rename(temp, path); err != nil {
 		return err
 	}
-	return d.FS.SyncDir(filepath.Dir(path))
+	return d.FS.SyncName(path)
 }
 
 // Create is the commit point of everything that is decided once. It durably creates a file
@@ -161,7 +161,7 @@ func (d *Dir) Create(dir, temp, name string, data []byte) error {
 	if linkErr != nil && !IsTaken(linkErr) {
 		return linkErr
 	}
-	if err := d.FS.SyncDir(dir); err != nil {
+	if err := d.FS.SyncName(filepath.Join(dir, name)); err != nil {
 		return fmt.Errorf("%w: %w", ErrMaybeRecorded, err)
 	}
 	return linkErr

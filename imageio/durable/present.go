@@ -95,6 +95,16 @@ func (p present) SyncDir(name string) error {
 	return p.do(func() error { return p.FS.SyncDir(name) })
 }
 
+// SyncName implements vfs.FS.
+func (p present) SyncName(name string) error {
+	return p.do(func() error { return p.FS.SyncName(name) })
+}
+
+// Truncate implements vfs.FS.
+func (p present) Truncate(name string, size int64) error {
+	return p.do(func() error { return p.FS.Truncate(name, size) })
+}
+
 // List implements vfs.FS.
 func (p present) List(name string) (names []string, err error) {
 	err = p.do(func() error {

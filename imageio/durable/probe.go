@@ -16,8 +16,9 @@ import (
 var ErrNoHardLinks = sentinel.New("mismatch", "the file system does not support exclusive hard links, which a repository needs")
 
 // ProbeLinks checks that the file system gives a name to only one of several callers
-// of link(2): everything that is decided once relies on this. Call it before anything
-// is created in the repository. It leaves no files behind.
+// of link(2): everything that is decided once relies on this. It also checks that the
+// second name outlasts the first. Call it before anything is created in the repository. It
+// leaves no files behind.
 //
 // On error: ErrNoHardLinks, or an error of the file system.
 func (d *Dir) ProbeLinks() error {
@@ -39,5 +40,11 @@ func (d *Dir) ProbeLinks() error {
 	if again := d.FS.Link(probe, second); !errors.Is(again, fs.ErrExist) {
 		err = fmt.Errorf("%w (a second link to %s: %v)", ErrNoHardLinks, second, again)
 	}
-	return errors.Join(err, d.FS.Remove(second), d.FS.Remove(probe))
+	if err := errors.Join(err, d.FS.Remove(probe)); err != nil {
+		return errors.Join(err, d.FS.Remove(second))
+	}
+	if _, err = vfs.ReadFile(d.FS, second, 0); errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%w (its links are symbolic; on BeeGFS, set sysCreateHardlinksAsSymlinks to false)", ErrNoHardLinks)
+	}
+	return errors.Join(err, d.FS.Remove(second))
 }

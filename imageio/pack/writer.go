@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 
 	"fermata/imageio/seal"
@@ -145,7 +144,7 @@ func (w *Writer) Finalise() (size int64, err error) {
 		return 0, w.fail(err)
 	}
 	w.finalised = true
-	if err := w.fs.SyncDir(filepath.Dir(w.final)); err != nil {
+	if err := w.fs.SyncName(w.final); err != nil {
 		return 0, w.fail(err)
 	}
 	w.err = errors.New("the pack is already final")

@@ -184,6 +184,16 @@ func (b *bounded) SyncDir(name string) error {
 	return b.simply("sync directory", name, func() error { return b.fs.SyncDir(name) })
 }
 
+// SyncName implements FS.
+func (b *bounded) SyncName(name string) error {
+	return b.simply("sync", name, func() error { return b.fs.SyncName(name) })
+}
+
+// Truncate implements FS.
+func (b *bounded) Truncate(name string, size int64) error {
+	return b.simply("truncate", name, func() error { return b.fs.Truncate(name, size) })
+}
+
 // List implements FS.
 func (b *bounded) List(name string) ([]string, error) {
 	return await(b, "list", name, func() ([]string, error) { return b.fs.List(name) }, nil)

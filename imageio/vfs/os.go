@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/internal/dirsync"
 	"fermata/internal/rawfd"
 )
 
@@ -151,16 +152,21 @@ func (OS) RemoveDir(name string) error {
 
 func (OS) Mkdir(name string) error { return os.Mkdir(name, dirPerm) }
 
-func (OS) SyncDir(name string) error {
-	d, err := os.Open(name)
+func (OS) SyncDir(name string) error { return dirsync.Dir(name) }
+
+// SyncName implements FS.
+func (OS) SyncName(name string) error { return dirsync.Name(name) }
+
+// Truncate implements FS.
+func (OS) Truncate(name string, size int64) error {
+	f, err := os.OpenFile(name, os.O_WRONLY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return err
 	}
-	err = d.Sync()
-	if cerr := d.Close(); err == nil {
-		err = cerr
+	if err = f.Truncate(size); err == nil {
+		err = f.Sync()
 	}
-	return err
+	return errors.Join(err, f.Close())
 }
 
 func (OS) List(name string) ([]string, error) {
@@ -180,7 +186,8 @@ func (OS) Stat(name string) (Info, error) {
 	if err != nil {
 		return Info{}, err
 	}
-	return Info{Size: fi.Size(), IsDir: fi.IsDir(), Modified: fi.ModTime()}, nil
+	links := int(fi.Sys().(*syscall.Stat_t).Nlink)
+	return Info{Size: fi.Size(), IsDir: fi.IsDir(), Modified: fi.ModTime(), Links: links}, nil
 }
 
 // sameDir returns an error unless both names are in one directory. So a single

@@ -18,7 +18,7 @@ import (
 //	Mkdir, Remove, Rename, Link       may have been done although they failed: repeated; "exists" or
 //	                                  "not found" may then mean that the first attempt succeeded
 //	Create                            the same; a file that a failed attempt has left is removed
-//	SyncDir                           repeated, but not after EIO
+//	SyncDir, SyncName, Truncate       repeated, but not after EIO
 //	Write, Sync, Close, Preallocate   never repeated: data may be lost when fsync(2) fails, and the
 //	                                  next fsync would not report that
 //
@@ -167,10 +167,20 @@ func (r *retrying) Mkdir(name string) error {
 }
 
 // SyncDir implements FS.
-func (r *retrying) SyncDir(name string) error {
+func (r *retrying) SyncDir(name string) error { return r.sync(r.fs.SyncDir, name) }
+
+// SyncName implements FS.
+func (r *retrying) SyncName(name string) error { return r.sync(r.fs.SyncName, name) }
+
+// Truncate implements FS.
+func (r *retrying) Truncate(name string, size int64) error {
+	return r.sync(func(name string) error { return r.fs.Truncate(name, size) }, name)
+}
+
+func (r *retrying) sync(sync func(string) error, name string) error {
 	var lost error
 	err := r.again(r.patience, func() error {
-		err := r.fs.SyncDir(name)
+		err := sync(name)
 		if errors.Is(err, syscall.EIO) {
 			lost = err
 			return nil

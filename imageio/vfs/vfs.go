@@ -46,6 +46,12 @@ type FS interface {
 	Mkdir(name string) error
 	// SyncDir makes the names in a directory durable.
 	SyncDir(name string) error
+	// SyncName makes one name of a file durable, whoever has linked or renamed it. Unlike
+	// SyncDir, it also holds in a directory that Lustre has striped over several servers.
+	SyncName(name string) error
+	// Truncate sets the length of a file, atomically and durably. Shortening a file works
+	// over a quota.
+	Truncate(name string, size int64) error
 	// List returns the names in a directory in ascending order.
 	List(name string) ([]string, error)
 	// Stat describes a file or directory.
@@ -78,6 +84,7 @@ type Info struct {
 	Size     int64
 	IsDir    bool
 	Modified time.Time // zero if the file system keeps no times
+	Links    int       // how many names a file has
 }
 
 // ReadFile returns the contents of a file. A file of more than limit bytes is

@@ -13,6 +13,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
+
+	"fermata/internal/dirsync"
 )
 
 // Options say how a file is written. The zero value replaces it by a private file, and syncs nothing.
@@ -64,7 +66,7 @@ func Fill(path string, o Options, fill func(*os.File) error) error {
 		err = errors.Join(err, os.Remove(temp))
 	}
 	if err == nil && o.Durable {
-		err = SyncDir(cmp.Or(dir, "."))
+		err = dirsync.Name(path)
 	}
 	if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
@@ -73,10 +75,4 @@ func Fill(path string, o Options, fill func(*os.File) error) error {
 }
 
 // SyncDir makes the names in a directory durable.
-func SyncDir(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
-}
+func SyncDir(path string) error { return dirsync.Dir(path) }

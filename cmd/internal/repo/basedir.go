@@ -12,7 +12,7 @@ import (
 	"fermata/cmd/internal/sparse"
 	"fermata/cmd/internal/view"
 	"fermata/imageio/basefile"
-	"fermata/internal/atomicfile"
+	"fermata/internal/dirsync"
 	"fermata/protocol/fault"
 )
 
@@ -78,7 +78,7 @@ func (d *baseDir) keep(ctx context.Context, path string, f basefile.File) (err e
 	if [sha256.Size]byte(sum.Sum(nil)) != f.SHA256 {
 		return other
 	}
-	return errors.Join(file.Sync(), atomicfile.SyncDir(d.path))
+	return errors.Join(file.Sync(), dirsync.Name(path))
 }
 
 // makePrivateDir creates a directory and its parents, durably. Those that exist keep their modes.
@@ -93,5 +93,5 @@ func makePrivateDir(path string) error {
 	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return atomicfile.SyncDir(parent)
+	return dirsync.Dir(parent)
 }

@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fermata/internal/atomicfile"
+	"fermata/internal/dirsync"
 	"fermata/protocol/fault"
 )
 
@@ -80,7 +80,7 @@ func writePart(path string, write func(*os.File) error, publish func(temp, path 
 	if err := publish(temp, path); err != nil {
 		return err
 	}
-	return atomicfile.SyncDir(filepath.Dir(path))
+	return dirsync.Name(path)
 }
 
 func checkAbsent(path string) error {

@@ -10,11 +10,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 
 	"golang.org/x/sync/errgroup"
 
 	"fermata/cmd/internal/jobstate"
+	"fermata/internal/dirsync"
 	"fermata/protocol/text"
 )
 
@@ -150,8 +150,5 @@ func syncDirectory(root *os.Root, name string) error {
 	if err != nil {
 		return err
 	}
-	if err = dir.Sync(); errors.Is(err, syscall.EINVAL) { // the file system syncs no directories
-		err = nil
-	}
-	return errors.Join(err, dir.Close())
+	return errors.Join(dirsync.OfUser(dir, ""), dir.Close())
 }

@@ -5,7 +5,7 @@
 // also make any operation fail.
 //
 // It counts and logs only the operations that change something: create, write,
-// sync, link, rename, remove, mkdir and syncdir.
+// sync, link, rename, truncate, remove, mkdir and syncdir; on Lustre also chmod.
 package crashfs
 
 import (
@@ -21,6 +21,7 @@ import (
 
 	"fermata/imageio/sentinel"
 	"fermata/imageio/vfs"
+	"fermata/internal/dirsync"
 )
 
 // ErrCrashed is the error of every operation after the power failure.
@@ -47,6 +48,10 @@ type FS struct {
 	crashed bool           // guarded by mu
 	hook    func(Op) error // guarded by mu
 	log     []string       // guarded by mu
+
+	lustre  Lustre         // immutable; zero: the file system follows POSIX
+	dirs    int            // guarded by mu; how many directories have got a server
+	changed map[*node]bool // guarded by mu; directories with changes that a server has not committed
 }
 
 var _ vfs.FS = (*FS)(nil)
@@ -54,7 +59,9 @@ var _ vfs.FS = (*FS)(nil)
 // New returns an empty file system. The seed determines what a power failure
 // loses.
 func New(seed uint64) *FS {
-	return &FS{seed: seed, rng: rand.New(rand.NewPCG(seed, 0x66e6d)), root: newDir(), crashAt: -1}
+	root := newDir()
+	root.server = 1
+	return &FS{seed: seed, rng: rand.New(rand.NewPCG(seed, 0x66e6d)), root: root, crashAt: -1, changed: map[*node]bool{}}
 }
 
 // CrashAfter simulates a power failure after n more changing operations.
@@ -120,7 +127,7 @@ func (f *FS) Reboot() *FS {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.crashed = true
-	n := New(f.seed + 1)
+	n := NewLustre(f.seed+1, f.lustre)
 	n.root = f.root.survivors(pickLoss(f.rng), map[*node]*node{})
 	return n
 }
@@ -194,7 +201,7 @@ func (f *FS) Create(name string) (vfs.File, error) {
 		return nil, &fs.PathError{Op: "create", Path: name, Err: syscall.EEXIST}
 	}
 	n := &node{}
-	dir.change(change{add: base, node: n})
+	f.change(dir, change{add: base, node: n})
 	f.note("create %s", name)
 	return &handle{fs: f, node: n, name: name, writable: true}, nil
 }
@@ -217,14 +224,14 @@ func (f *FS) Link(oldName, newName string) error {
 		if _, taken := dir.names[newBase]; taken {
 			return syscall.EEXIST
 		}
-		dir.change(change{add: newBase, node: dir.names[oldBase]})
+		f.change(dir, change{add: newBase, node: dir.names[oldBase]})
 		return nil
 	})
 }
 
 func (f *FS) Rename(oldName, newName string) error {
 	return f.twoNames("rename", oldName, newName, func(dir *node, oldBase, newBase string) error {
-		dir.change(change{remove: oldBase, add: newBase, node: dir.names[oldBase]})
+		f.change(dir, change{remove: oldBase, add: newBase, node: dir.names[oldBase]})
 		return nil
 	})
 }
@@ -269,7 +276,7 @@ func (f *FS) Remove(name string) error {
 	if n.isDir {
 		return &fs.PathError{Op: "remove", Path: name, Err: syscall.EISDIR}
 	}
-	dir.change(change{remove: base})
+	f.change(dir, change{remove: base})
 	f.note("remove %s", name)
 	return nil
 }
@@ -293,7 +300,7 @@ func (f *FS) RemoveDir(name string) error {
 	case len(n.names) > 0:
 		return &fs.PathError{Op: "rmdir", Path: name, Err: syscall.ENOTEMPTY}
 	}
-	dir.change(change{remove: base})
+	f.change(dir, change{remove: base})
 	f.note("rmdir %s", name)
 	return nil
 }
@@ -311,12 +318,42 @@ func (f *FS) Mkdir(name string) error {
 	if _, taken := dir.names[base]; taken {
 		return &fs.PathError{Op: "mkdir", Path: name, Err: syscall.EEXIST}
 	}
-	dir.change(change{add: base, node: newDir()})
+	f.change(dir, change{add: base, node: newDir()})
 	f.note("mkdir %s", name)
 	return nil
 }
 
-func (f *FS) SyncDir(name string) error {
+func (f *FS) SyncDir(name string) error { return f.sync(name, "") }
+
+// SyncName implements vfs.FS.
+func (f *FS) SyncName(name string) error { return f.sync(path.Dir(name), path.Base(name)) }
+
+func (f *FS) sync(dir, name string) error {
+	if err := f.fsyncDir(dir); err != nil || f.lustre.Servers == 0 {
+		return err
+	}
+	return dirsync.ThroughFiles(lustreDir{f, dir}, name)
+}
+
+// Truncate implements vfs.FS.
+func (f *FS) Truncate(name string, size int64) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err := f.begin("truncate", name, true); err != nil {
+		return err
+	}
+	n, ok := f.lookup(name)
+	if !ok {
+		return &fs.PathError{Op: "truncate", Path: name, Err: syscall.ENOENT}
+	}
+	data := make([]byte, size)
+	copy(data, n.data)
+	n.data, n.synced = data, len(data)
+	f.note("truncate %s %d", name, size)
+	return nil
+}
+
+func (f *FS) fsyncDir(name string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err := f.begin("syncdir", name, true); err != nil {
@@ -326,7 +363,9 @@ func (f *FS) SyncDir(name string) error {
 	if !ok {
 		return &fs.PathError{Op: "syncdir", Path: name, Err: syscall.ENOENT}
 	}
-	n.syncNames()
+	if f.lustre.Servers == 0 {
+		n.syncNames()
+	}
 	f.note("syncdir %s", name)
 	return nil
 }
@@ -362,7 +401,7 @@ func (f *FS) Stat(name string) (vfs.Info, error) {
 	if !ok {
 		return vfs.Info{}, &fs.PathError{Op: "stat", Path: name, Err: syscall.ENOENT}
 	}
-	return vfs.Info{Size: int64(len(n.data)), IsDir: n.isDir}, nil
+	return vfs.Info{Size: int64(len(n.data)), IsDir: n.isDir, Links: n.links}, nil
 }
 
 // FlipByte changes one byte of a file, durably. It simulates silent
@@ -410,6 +449,7 @@ func (h *handle) Sync() error {
 		return err
 	}
 	h.node.synced = len(h.node.data)
+	h.fs.syncToServer(h.node)
 	h.fs.note("sync %s", h.name)
 	return nil
 }

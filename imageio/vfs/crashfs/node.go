@@ -13,6 +13,10 @@ type node struct {
 	// Files are append-only, so the durable part is a prefix.
 	data   []byte
 	synced int
+	links  int
+
+	server         servers // on Lustre: that has the node
+	syncedToServer bool    // on Lustre: the client's lli_synced_to_mds
 
 	// A directory has its current names, the names at the last SyncDir, and
 	// the changes since then.
@@ -27,6 +31,9 @@ type change struct {
 	remove string
 	add    string
 	node   *node
+
+	servers   servers // on Lustre: that take part in it
+	committed bool    // by one of them
 }
 
 func newDir() *node {
@@ -43,6 +50,14 @@ func (c change) apply(names map[string]*node) {
 }
 
 func (n *node) change(c change) {
+	for _, lost := range []string{c.remove, c.add} {
+		if old := n.names[lost]; old != nil {
+			old.links--
+		}
+	}
+	if c.node != nil {
+		c.node.links++
+	}
 	c.apply(n.names)
 	n.pending = append(n.pending, c)
 }
@@ -73,21 +88,23 @@ func (n *node) survivors(l loss, seen map[*node]*node) *node {
 		return s
 	}
 	if !n.isDir {
-		s := &node{data: n.survivingBytes(l)}
+		s := &node{data: n.survivingBytes(l), server: n.server}
 		s.synced = len(s.data)
 		seen[n] = s
 		return s
 	}
 	s := newDir()
+	s.server = n.server
 	seen[n] = s
 	found := maps.Clone(n.durable)
 	for _, c := range n.pending {
-		if l.keeps() {
+		if c.committed || l.keeps() {
 			c.apply(found)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(found)) { // sorted, so that equal seeds have equal results
 		s.names[name] = found[name].survivors(l, seen)
+		s.names[name].links++
 	}
 	s.syncNames()
 	return s

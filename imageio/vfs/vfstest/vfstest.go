@@ -34,6 +34,7 @@ func Run(t *testing.T, open func(t *testing.T) (vfs.FS, string)) {
 		{"Directories", testDirectories},
 		{"ListIsSorted", testListIsSorted},
 		{"ReadAt", testReadAt},
+		{"TruncateAllNames", testTruncateAllNames},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			fsys, dir := open(t)
@@ -61,6 +62,19 @@ func testCreateWriteRead(t *testing.T, fsys vfs.FS, dir string) {
 	must(t, err)
 	if info.Size != 6 || info.IsDir {
 		t.Fatalf("stat returns %+v, want a file of 6 bytes", info)
+	}
+}
+
+func testTruncateAllNames(t *testing.T, fsys vfs.FS, dir string) {
+	a, b := filepath.Join(dir, "a"), filepath.Join(dir, "b")
+	write(t, fsys, a, "onetwo")
+	must(t, errors.Join(fsys.Link(a, b), fsys.SyncName(b), fsys.Truncate(b, 3)))
+	wantContents(t, fsys, b, "one")
+	if info, err := fsys.Stat(b); err != nil || info.Links != 2 {
+		t.Fatalf("stat returns %+v, %v, want two links", info, err)
+	}
+	if err := fsys.Truncate(filepath.Join(dir, "c"), 0); !errors.Is(err, fs.ErrNotExist) {
+		t.Fatalf("truncate a missing file: %v", err)
 	}
 }
 

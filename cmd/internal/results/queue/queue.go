@@ -25,6 +25,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/internal/dirsync"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 	"fermata/protocol/wait"
@@ -153,7 +154,7 @@ func (q Queue) pack(l label) (*os.File, error) {
 func (q Queue) HasArrived(ctx context.Context, token string) (bool, error) {
 	err := q.await(ctx, func(held *label) (bool, error) { return held == nil || held.token != token, nil })
 	if err == nil {
-		err = q.sync(path.Dir(q.name)) // NFS then also forgets which names were missing
+		err = q.sync(path.Dir(q.name), "") // NFS then also forgets which names were missing
 	}
 	if err == nil {
 		_, err = q.root.Lstat(q.receipt(token))
@@ -235,15 +236,13 @@ func (q Queue) entries() ([]string, error) {
 	return names, errors.Join(err, dir.Close())
 }
 
-func (q Queue) sync(name string) error {
+// sync makes the names in a directory durable; see dirsync.OfUser.
+func (q Queue) sync(name, file string) error {
 	dir, err := q.root.Open(name)
 	if err != nil {
 		return err
 	}
-	if err = dir.Sync(); errors.Is(err, syscall.EINVAL) { // the file system syncs no directories
-		err = nil
-	}
-	return errors.Join(err, dir.Close())
+	return errors.Join(dirsync.OfUser(dir, file), dir.Close())
 }
 
 // relieve ends the turn of a parcel if its holder is dead.
@@ -280,7 +279,7 @@ func (q Queue) relabel(from, to label) error {
 	if err := q.root.Rename(path.Join(q.turn, from.String()), path.Join(q.turn, to.String())); err != nil {
 		return err
 	}
-	return errors.Join(q.sync(q.turn), q.sync(path.Dir(q.name)))
+	return errors.Join(q.sync(q.turn, to.String()), q.sync(path.Dir(q.name), ""))
 }
 
 // end ends the turn of a parcel.
