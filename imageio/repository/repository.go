@@ -132,9 +132,6 @@ func (c *Config) applyDefaults() {
 	if c.Patience == 0 {
 		c.Patience = vfs.DefaultPatience
 	}
-	if c.FS == nil {
-		c.FS = vfs.OS{Direct: c.Direct}
-	}
 	if c.WriteBytesPerSecond > 0 {
 		c.FS = vfs.Throttled(c.FS, c.WriteBytesPerSecond)
 	}
@@ -213,10 +210,16 @@ type Repository struct {
 
 // prepare returns a repository that has been neither created nor opened yet.
 func prepare(cfg Config) (*Repository, error) {
-	cfg.applyDefaults()
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+	if cfg.FS == nil {
+		var err error
+		if cfg.FS, err = withAccount(vfs.OS{Direct: cfg.Direct}, cfg.Dir); err != nil {
+			return nil, err
+		}
+	}
+	cfg.applyDefaults()
 	r := &Repository{cfg: cfg, bounds: &vfs.Bounds{}, index: index.New(), room: newIndexRoom(cfg.IndexBytes), seed: maphash.MakeSeed()}
 	r.references, r.room.lent = &referencePacks{}, cfg.IndexLent
 	r.lookIn(&durable.Dir{FS: cfg.retrying(context.Background(), cfg.FS), Path: cfg.Dir, Names: durable.NewNames(cfg.Random)})

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/internal/account"
 )
 
 // Quota is one limit, with what counts against it.
@@ -49,6 +51,10 @@ func (a Amount) Left() int64 {
 // system does not reveal. It takes a few calls of the file system, and one or two for each level of CephFS above the
 // directory; they cannot be cancelled.
 func On(path string) ([]Quota, error) {
+	a, err := account.Of(path)
+	if err != nil {
+		return nil, err
+	}
 	dir, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -71,6 +77,9 @@ func On(path string) ([]Quota, error) {
 		ask = askLustre
 	}
 	ids := [...]uint32{user: uint32(os.Geteuid()), group: uint32(os.Getegid()), project: projectOf(fd)}
+	if a != nil {
+		ids[user], ids[group] = uint32(a.UID), uint32(a.GID)
+	}
 	if info.Mode&unix.S_ISGID != 0 {
 		ids[group] = info.Gid
 	}

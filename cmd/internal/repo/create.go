@@ -39,7 +39,7 @@ func (d created) WriteTable(w io.Writer) error {
 }
 
 func newRepoCreateCommand(o *operator) *cobra.Command {
-	var stripe string
+	var stripe, owner string
 	var key config.Key
 	c := &cobra.Command{
 		Use:   "create DIRECTORY",
@@ -54,7 +54,11 @@ it with the directory for the packs as its last argument. Its subdirectories
 inherit the layout.
 
 With a key (see "fermata repo key create"), everything in the repository is
-encrypted.`,
+encrypted.
+
+If the file system squashes root on some machines, name an account with --account
+and run the command where root is not squashed. Programs that run as root then
+use the repository as that user, on all machines.`,
 		Example: `  fermata repo create /archive/fermata --key-file /etc/fermata/archive.key
   fermata repo create /lustre/vms --stripe-command 'lfs setstripe -c 8 -S 4M'`,
 		Args: verb.Names("DIRECTORY"),
@@ -73,6 +77,11 @@ encrypted.`,
 					return nil
 				}
 			}
+			if owner != "" {
+				if err := makeDirFor(owner, cfg.Dir); err != nil {
+					return err
+				}
+			}
 			if err := Create(c.Context(), cfg); err != nil {
 				return app.Cause(c.Context(), err)
 			}
@@ -80,6 +89,7 @@ encrypted.`,
 		},
 	}
 	c.Flags().StringVar(&stripe, "stripe-command", "", "`command` that sets the striping of a directory")
+	c.Flags().StringVar(&owner, "account", "", "`user` as whom root uses the repository")
 	addKeyFlags(c, &key, "", "the key to encrypt with")
 	return o.Reads(c)
 }
