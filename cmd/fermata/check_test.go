@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -164,4 +165,26 @@ func checkBesideDaemons(t *testing.T, head machineDir, subnet string) {
 	wantFailures(t, checks, map[string]string{
 		"coordinators": "no coordinator of this installation", "repository": "belongs to another installation",
 	})
+}
+
+func TestCheck_WarnsOfALocalRepositoryOnceThereAreSeveralMachines(t *testing.T) {
+	if !isolated(t) {
+		return
+	}
+	if out, err := exec.Command("ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	head, subnet := initHead(t)
+	want := func(daemon, text string) {
+		t.Helper()
+		if checks, _ := head.check(t, daemon); !strings.Contains(checks["file-system"].Found, text) {
+			t.Errorf("%s: %+v, want %q", daemon, checks["file-system"], text)
+		}
+	}
+	want("coordinator", "serves only this machine")
+	want("agent", "serves only this machine")
+	succeeds(t, nil, "certs", "issue", "--dir", string(head), "--role", "agent", "--name", "n2")
+	want("coordinator", "it is local, but 2 nodes have certificates")
+	head.edit(t, "agent.yaml", subnet+"1:7410", "192.0.2.1:7410")
+	want("agent", "it is local, but a coordinator is on another machine")
 }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -95,7 +96,7 @@ func TestLab_ItsFilesDialNothingOutside(t *testing.T) {
 	if out, err := exec.Command("sh", "-ec", script, agent, coordinator, copies).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	want := func(text string, args ...string) {
+	want := func(text string, args ...string) []byte {
 		t.Helper()
 		said, _ := exec.Command("timeout", append([]string{"20", os.Args[0]}, args...)...).CombinedOutput()
 		if !strings.Contains(string(said), text) {
@@ -104,11 +105,12 @@ func TestLab_ItsFilesDialNothingOutside(t *testing.T) {
 		if found := dialled(); len(found) > 0 {
 			t.Errorf("%q has dialled %q outside the lab", args, found)
 		}
+		return said
 	}
 	const connected, refused = "connected to 10.99.0.1:7410", "is an address inside the lab"
-	want(connected, "agent", "--check", "--config", agent)
 	want(connected, "agent", "--check", "--config", copies+"/agent.yaml")
 	want(connected, "doctor", "--no-guest", "--dir", node)
+	want("serves only this machine", "agent", "--check", "--config", agent)
 	want(`"ok": true`, "coordinator", "--check", "--config", coordinator, "-o", "json")
 	want("n1", "node", "return", "--config", agent)
 	want("nsenter -n -t $(cat "+node+"/agent.pid)", "agent", "--config", agent)
@@ -120,7 +122,13 @@ func TestLab_ItsFilesDialNothingOutside(t *testing.T) {
 
 	stop()
 	want("start the lab with", "agent", "--check", "--config", agent)
-	want(refused, "doctor", "--no-guest", "--dir", node)
+	t.Setenv("FERMATA_LAB", dir)
+	said := want(refused, "doctor", "--no-guest", "--dir", node)
+	for _, row := range []string{`lab.repository +ok +` + dir, `lab.file-system .* at /`, `lab.locks +ok`, `lab.quota`} {
+		if !regexp.MustCompile(row).Match(said) {
+			t.Errorf("no row %q:\n%s", row, said)
+		}
+	}
 	want(refused, "node", "leave", "--within", "1m", "--yes", "--config", agent)
 	if err := os.RemoveAll(dir); err != nil {
 		t.Fatal(err)

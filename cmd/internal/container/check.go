@@ -15,26 +15,30 @@ import (
 )
 
 // Check says with which kernel and cache this machine starts containers, or why it cannot. That is no error at a site
-// that has named no cache. allowed has the allowed_paths of this machine's agent, and is empty if there is none.
-func Check(ctx context.Context, configDir string, allowed []string, getenv func(string) string) (string, error) {
+// that has named no cache; setUp then says what to do. allowed has the allowed_paths of this machine's agent, and is
+// empty if there is none.
+func Check(
+	ctx context.Context, configDir string, allowed []string, getenv func(string) string,
+) (found, setUp string, _ error) {
 	s, err := site.Read(configDir, "", getenv)
 	if err != nil {
-		return "", err
+		return "", "", err
 	}
 	release, err := checkKernel(s)
 	shared, unnamed := s.CacheDir()
+	setUp = "to run containers, choose a directory that all nodes share, and " + fault.HintOf(unnamed)
 	switch {
 	case unnamed != nil && err != nil:
-		return "not set up: they need a cache, and another kernel", nil
+		return "not set up: they need a cache, and another kernel", setUp + "; " + text.OneLine(err), nil
 	case unnamed != nil:
-		return "not set up: they need a cache; kernel " + text.Shown(release) + " will do", nil
+		return "not set up: they need a cache; kernel " + text.Shown(release) + " will do", setUp, nil
 	case err != nil:
-		return "", err
+		return "", "", err
 	}
 	if _, err := s.Programs(ctx); err != nil {
-		return "", err
+		return "", "", err
 	}
-	return text.Shown(fmt.Sprintf("kernel %s, cache %s", release, shared)),
+	return text.Shown(fmt.Sprintf("kernel %s, cache %s", release, shared)), "",
 		errors.Join(cache.CheckShared(shared), checkAllowed(shared, allowed))
 }
 

@@ -45,6 +45,8 @@ func TestDoctor_NamesWhatContainersLack(t *testing.T) {
 		const line = `said=$("$0" doctor --no-guest --dir "$1" 2>&1); echo "$said"; echo "$said" | grep -q "^containers *$2"`
 		if said, err := exec.CommandContext(t.Context(), "sh", "-c", line, fermata, dir, step.want).Output(); err != nil {
 			t.Fatalf("want %q:\n%s", step.want, said)
+		} else if settings["cache"] == "" && !strings.Contains(string(said), "\ncontainers: to run containers") {
+			t.Errorf("no remedy:\n%s", said)
 		}
 		must(t, step.mend())
 	}

@@ -51,6 +51,7 @@ func CheckAgent(ctx context.Context, path string) []doctor.Check {
 	c.add("settings", path, withoutCertificate(err)...)
 	id := c.certificate(identity.Peer{Role: identity.RoleAgent, Name: f.Name}, f.Files(), f.Plaintext)
 	c.repository(ctx, cfg.Repository, key, installationOf(id))
+	c.agentStorage(ctx, f)
 	c.agentAddresses(ctx, f, listenable)
 	c.monitoring(ctx, identity.RoleAgent, f.Metrics, f.Traces, f.Plaintext)
 	c.coordinators(ctx, f, id)
@@ -91,11 +92,7 @@ func (c *checks) agentAddresses(ctx context.Context, f config.Agent, port portCh
 		problems = append(problems, problem("give each its own port", "listen and fabric_listen are both %s", f.Listen))
 	}
 	if own, err := resolve(ctx, f.Listen); err == nil && own.Addr().IsLoopback() && f.Advertise == "" {
-		isRemote := func(coordinator string) bool {
-			at, err := resolve(ctx, coordinator)
-			return err == nil && !isLocal(at.Addr())
-		}
-		if slices.ContainsFunc(f.Coordinators, isRemote) {
+		if hasRemoteCoordinator(ctx, f) {
 			problems = append(problems, problem("listen on an address that they can reach",
 				"the agent listens on %s, but has coordinators on other machines", own))
 		}

@@ -87,6 +87,7 @@ func agentStartChecks(f config.Agent, cfg *nodeagent.Config) []startCheck {
 		func(_ context.Context, c *checks) { c.ownKey(own.Identity) },
 		onceOpen(repo, func(ctx context.Context, c *checks) {
 			c.repository(ctx, repo(), config.Key{}, installationOf(own.Identity))
+			c.agentStorage(ctx, f)
 		}),
 		func(ctx context.Context, c *checks) { c.agentAddresses(ctx, f, listens) },
 		func(_ context.Context, c *checks) { c.hasCoordinators(f) },
@@ -104,8 +105,10 @@ func coordinatorStartChecks(f config.Coordinator, cfg coordinator.Config) []star
 	return []startCheck{
 		func(_ context.Context, c *checks) { c.ownKey(cfg.Identity) },
 		// A coordinator refuses the repository of another installation by itself.
-		onceOpen(func() repository.Config { return cfg.Repository },
-			func(ctx context.Context, c *checks) { c.repository(ctx, cfg.Repository, config.Key{}, "") }),
+		onceOpen(func() repository.Config { return cfg.Repository }, func(ctx context.Context, c *checks) {
+			c.repository(ctx, cfg.Repository, config.Key{}, "")
+			c.coordinatorStorage(ctx, f)
+		}),
 		func(ctx context.Context, c *checks) { c.coordinatorAddresses(ctx, f, listens) },
 		func(ctx context.Context, c *checks) { c.web(ctx, f, cfg.Identity, listens) },
 		func(_ context.Context, c *checks) {

@@ -113,6 +113,7 @@ func TestCoordinatorStartChecks_FindWhatCheckFindsButNotTheOwnPort(t *testing.T)
 		t.Fatal(err)
 	}
 	got := wantLikeCheck(t, coordinatorStartChecks(f, cfg), CheckCoordinator(t.Context(), path), "settings", "addresses")
+	delete(got, "file-system") // it depends on TMPDIR
 	if len(got) != 4 || !strings.Contains(got["commands"], "power-off") {
 		t.Errorf("want problems of certificate, web, etcd and commands: %q", got)
 	}
@@ -186,7 +187,8 @@ func TestStartChecks_OnlyThoseOfRepositoryAndTierWaitForTheRepository(t *testing
 		if _, err := repository.Create(t.Context(), head.Repository); err != nil {
 			t.Fatal(err)
 		}
-		if got := madeInAnHour(); !slices.Equal(got, []string{"repository", "repository", "tier"}) {
+		want := strings.Fields("file-system file-system locks locks quota quota repository repository tier")
+		if got := madeInAnHour(); !slices.Equal(got, want) {
 			t.Errorf("with the repository: %q", got)
 		}
 	})

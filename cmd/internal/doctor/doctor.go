@@ -38,7 +38,7 @@ type Check struct {
 	Status   Status `json:"status"`
 	Required bool   `json:"required"` // no node agent can run here if the check fails
 	Found    string `json:"found"`
-	Remedy   string `json:"remedy"` // how to fix the problem; empty if there is none
+	Remedy   string `json:"remedy"` // how to fix the problem, or set up what is missing; may be empty
 }
 
 // Report is the output of "doctor".
@@ -82,7 +82,7 @@ func (r Report) WriteTable(w io.Writer) error {
 	}
 	separate := "\n"
 	for _, c := range r.Checks {
-		if c.Status == OK || c.Remedy == "" {
+		if c.Remedy == "" {
 			continue
 		}
 		if _, err := fmt.Fprintf(w, "%s%s: %s\n", separate, c.Name, render.Clean(c.Remedy)); err != nil {

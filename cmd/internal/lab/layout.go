@@ -35,6 +35,11 @@ func (l layout) repository() string { return filepath.Join(l.dir, "repository") 
 // RepositoryDir returns the default directory of the repository of the lab in dir.
 func RepositoryDir(dir string) string { return layout{dir}.repository() }
 
+// CoordinatorConfig returns the configuration file of the first coordinator of the lab in dir.
+func CoordinatorConfig(dir string) string {
+	return filepath.Join(layout{dir}.coordinator(0), "coordinator.yaml")
+}
+
 // RepositoryKeyFile returns the file with the repository key of the lab in dir, or an empty
 // string if there is none.
 func RepositoryKeyFile(dir string) string {

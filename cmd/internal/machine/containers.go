@@ -20,9 +20,9 @@ func containerCheck(ctx context.Context, dir string, a config.Agent, getenv func
 	if a.Name != "" && len(allowed) == 0 {
 		allowed = nodeagent.DefaultAllowedPaths()
 	}
-	found, err := container.Check(ctx, dir, allowed, getenv)
+	found, setUp, err := container.Check(ctx, dir, allowed, getenv)
 	if err == nil {
-		return doctor.Check{Name: "containers", Status: doctor.OK, Found: found}
+		return doctor.Check{Name: "containers", Status: doctor.OK, Found: found, Remedy: setUp}
 	}
 	remedy := fault.HintOf(err)
 	return doctor.Check{

@@ -28,6 +28,7 @@ func newDoctorCommand(env *app.Env) *cobra.Command {
 	var format render.Format
 	var certs, dir string
 	var noGuest bool
+	var repo repositoryFlags
 	c := &cobra.Command{
 		Use:   "doctor",
 		Short: "Check this machine for problems and suggest fixes",
@@ -42,9 +43,14 @@ everything afterwards. This takes a few seconds; --no-guest leaves it out.
 For agent.yaml and coordinator.yaml, it makes the checks of "fermata agent
 --check" and "fermata coordinator --check". It also checks when certificates
 expire: those in the directory --certs and those that the daemons use. For
-containers, it checks the kernel, the cache and the programs that they need.`,
+containers, it checks the kernel, the cache and the programs that they need.
+
+It names the file system of each repository, and checks its mount options, locks
+and quotas. That includes the repository of --lab or FERMATA_LAB, and the
+directory of --repository or FERMATA_REPOSITORY, which need not exist yet.`,
 		Example: `  fermata doctor
   fermata doctor --boot-kernel /boot/vmlinuz-$(uname -r)
+  fermata doctor --no-guest --repository /scratch/fermata
   fermata doctor -o json | jq '.checks[] | select(.status != "ok")'`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -81,8 +87,10 @@ containers, it checks the kernel, the cache and the programs that they need.`,
 			if err != nil {
 				return app.Cause(c.Context(), fmt.Errorf("check this machine: %w", err))
 			}
+			ofDaemons := daemonChecks(c.Context(), dir)
 			report = doctor.NewReport(slices.Concat(report.Checks,
-				[]doctor.Check{containerCheck(c.Context(), dir, cfg.Agent, env.Getenv)}, daemonChecks(c.Context(), dir)))
+				[]doctor.Check{containerCheck(c.Context(), dir, cfg.Agent, env.Getenv)},
+				repo.checks(c.Context(), env.Getenv, len(ofDaemons) > 0), ofDaemons))
 			if err := c.Context().Err(); err != nil {
 				return app.Cause(c.Context(), err)
 			}
@@ -105,6 +113,8 @@ containers, it checks the kernel, the cache and the programs that they need.`,
 	c.Flags().StringVar(&certs, "certs", certsDir(env), "certificate `directory`")
 	c.Flags().StringVar(&dir, "dir", remote.ConfigDir, "config `directory`")
 	c.Flags().BoolVar(&noGuest, "no-guest", false, "do not try a guest")
+	c.Flags().StringVar(&repo.dir, "repository", "", "also check the file system of this `directory`")
+	c.Flags().StringVar(&repo.lab, "lab", "", "also check the repository of this lab `directory`")
 	verb.Format(c, &format)
 	return c
 }
@@ -119,10 +129,7 @@ func daemonChecks(ctx context.Context, dir string) (all []doctor.Check) {
 		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		for _, c := range d.check(ctx, path) {
-			c.Name = d.name + "." + c.Name
-			all = append(all, c)
-		}
+		all = append(all, prefixed(d.name, d.check(ctx, path))...)
 	}
 	return all
 }

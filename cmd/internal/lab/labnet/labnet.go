@@ -69,7 +69,7 @@ func (s Source) stray() (lab string, ip net.IP) {
 		if ip = at.Addr().AsSlice(); err != nil || !inSubnet(ip) {
 			continue
 		}
-		if lab = s.lab(); lab != "" && ownAddress() == nil {
+		if lab = s.Lab(); lab != "" && ownAddress() == nil {
 			return lab, ip
 		}
 		break
@@ -77,8 +77,8 @@ func (s Source) stray() (lab string, ip net.IP) {
 	return "", nil
 }
 
-// lab returns the directory of the lab from which the source comes, or "".
-func (s Source) lab() string {
+// Lab returns the directory of the lab from which the source comes, or "".
+func (s Source) Lab() string {
 	if lab := cmp.Or(labAbove(s.Certificate), labAbove(s.Config)); lab != "" {
 		return lab
 	}

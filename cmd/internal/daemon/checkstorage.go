@@ -1,0 +1,72 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"fermata/cmd/internal/config"
+	"fermata/cmd/internal/doctor"
+	"fermata/cmd/internal/doctor/storage"
+	"fermata/imageio/repository"
+	"fermata/protocol/identity"
+)
+
+// CheckRepository opens a repository as a daemon would, and checks its file system for this machine alone.
+func CheckRepository(ctx context.Context, r config.Repository) []doctor.Check {
+	var c checks
+	c.repository(ctx, repository.Config{Dir: string(r.Dir)}, r.Key, "")
+	c.storage(ctx, r, "")
+	return c
+}
+
+// storage checks the file system of a repository. others says why other machines need it, and may be empty.
+func (c *checks) storage(ctx context.Context, r config.Repository, others string) {
+	if r.Dir != "" { // else the check of the settings says so
+		*c = append(*c, storage.Check(ctx, storage.Config{Dir: string(r.Dir), Others: others})...)
+	}
+}
+
+// agentStorage checks the file system of an agent's repository. The machines of a lab share all their mounts.
+func (c *checks) agentStorage(ctx context.Context, f config.Agent) {
+	var others string
+	if f.Source("").Lab() == "" && hasRemoteCoordinator(ctx, f) {
+		others = "a coordinator is on another machine"
+	}
+	c.storage(ctx, f.Repository, others)
+}
+
+func hasRemoteCoordinator(ctx context.Context, f config.Agent) bool {
+	return slices.ContainsFunc(f.Coordinators, func(coordinator string) bool {
+		at, err := resolve(ctx, coordinator)
+		return err == nil && !isLocal(at.Addr())
+	})
+}
+
+// coordinatorStorage checks the file system of a coordinator's repository. Its settings name no node, but the
+// authority has a register of their certificates.
+func (c *checks) coordinatorStorage(ctx context.Context, f config.Coordinator) {
+	var others string
+	if nodes := certifiedNodes(string(f.CA)); nodes > 1 && f.Source("").Lab() == "" {
+		others = fmt.Sprintf("%d nodes have certificates", nodes)
+	}
+	c.storage(ctx, f.Repository, others)
+}
+
+// certifiedNodes counts the nodes with valid certificates, if the authority with this certificate is on this machine.
+func certifiedNodes(ca string) int {
+	if ca == "" {
+		return 0
+	}
+	issued, _, _ := identity.Issued(filepath.Dir(ca))      // without a register, none is known
+	revoked, _ := identity.RevocationsIn(filepath.Dir(ca)) // without a list, all count
+	names := map[string]bool{}
+	for _, cert := range issued {
+		if cert.Peer.Role == identity.RoleAgent && cert.NotAfter.After(time.Now()) && !revoked.Revokes(cert) {
+			names[cert.Peer.Name] = true
+		}
+	}
+	return len(names)
+}
