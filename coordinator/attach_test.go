@@ -41,7 +41,7 @@ func TestAttach_OutlastsACheckpointButNotItsIncarnation(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := io.ReadAll(second)
-	wantFault(t, err, fault.Aborted, "cluster web was rolled back to "+checkpoint.GetId())
+	wantFault(t, err, fault.Aborted, "cluster web was restarted from "+checkpoint.GetId())
 
 	third := open("a")
 	_, err = c.attached("web", "z")

@@ -38,7 +38,7 @@ func TestBrowse_TreeOutlivesTheStore(t *testing.T) {
 	c := l.ready(0)
 	c.running("a", "g1")
 	first := c.mustCheckpoint("a").GetId()
-	c.browse(c.browse("POST rollback?id="+first, http.StatusSeeOther), http.StatusOK, "went back to "+first)
+	c.browse(c.browse("POST rollback?id="+first, http.StatusSeeOther), http.StatusOK, "restarted from "+first)
 	second := c.mustCheckpoint("a").GetId()
 	c.browse("POST branch?name=b&id="+second, http.StatusSeeOther)
 	own := c.mustCheckpoint("b").GetId()
@@ -49,7 +49,7 @@ func TestBrowse_TreeOutlivesTheStore(t *testing.T) {
 	l.wipe()
 	c = l.start(0)
 	c.awaitLead()
-	c.browse("cluster?name=a", http.StatusOK, second+" test went back to "+first, first+" test booted")
+	c.browse("cluster?name=a", http.StatusOK, second+" test restarted from "+first, first+" test booted")
 	c.browse("cluster?name=b", http.StatusOK, own+" test branched from "+second)
 	c.browse("storage", http.StatusOK, "Checkpoints 3 of")
 }

@@ -128,7 +128,7 @@ func TestLogin_EndsWithTheReasonAtARollback(t *testing.T) {
 		stdout, end := begin(t, asProcess(t, s, verb, "demo/a", "--", "echo in; sleep 1000"))
 		readUntil(t, stdout, "in\n")
 		guests.RollBack()
-		wantEnd(t, end(), 11, "cluster demo was rolled back to demo@1")
+		wantEnd(t, end(), 11, "cluster demo was restarted from demo@1")
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"fermata/coordinator/spec"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
+	"fermata/internal/caller"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -31,7 +32,7 @@ const maxWithin = 24 * time.Hour
 // error. When ctx ends, the remaining clusters stay where they are.
 func (a Admin) Drain(ctx context.Context, req *api.DrainNodeRequest, p operation.Progress) (*api.Event, error) {
 	return a.drain(ctx, req.GetName(), req.GetWithinMs(), p, func(ctx context.Context, _ string) string {
-		return cmp.Or(req.GetReason(), "drained by "+history.Current(ctx).By)
+		return cmp.Or(req.GetReason(), "drained by "+caller.Shown(history.Current(ctx).By))
 	})
 }
 

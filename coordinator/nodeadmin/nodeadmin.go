@@ -10,6 +10,7 @@ import (
 	"fermata/coordinator/operation"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
+	"fermata/internal/caller"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
@@ -39,7 +40,7 @@ func (a Admin) run(ctx context.Context, kind, node string, do func(context.Conte
 // Cordon keeps new guests off a node. The default reason names the caller.
 func (a Admin) Cordon(ctx context.Context, node, reason string) error {
 	return a.run(ctx, history.Cordon, node, func(ctx context.Context) (string, error) {
-		return reason, a.setCordon(ctx, node, cmp.Or(reason, "by "+history.Current(ctx).By))
+		return reason, a.setCordon(ctx, node, cmp.Or(reason, "by "+caller.Shown(history.Current(ctx).By)))
 	})
 }
 

@@ -96,8 +96,8 @@ func (r *Relay) over(ctx context.Context, inc incarnation) error {
 	case err != nil:
 		return nil
 	case rec.Since != inc.since && rec.Lineage.Origin != 0:
-		return ended(fmt.Sprintf("rolled back to %s@%d", inc.cluster, rec.Lineage.Origin),
-			"the guests have forgotten all that came later; connect again")
+		return ended(fmt.Sprintf("restarted from %s@%d", inc.cluster, rec.Lineage.Origin),
+			"the guests continue from that checkpoint; connect again")
 	case rec.Since != inc.since:
 		return ended("started again", "connect again")
 	case rec.State == api.ClusterState_CLUSTER_STATE_STOPPING, rec.State == api.ClusterState_CLUSTER_STATE_STOPPED:

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"html/template"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"fermata/internal/caller"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -36,7 +36,7 @@ func asset(name string) (*api.BrowseReply, error) {
 var templates = sync.OnceValues(func() (*template.Template, error) {
 	return template.New("").Funcs(template.FuncMap{
 		"bytes": text.Bytes[uint64], "shown": text.Shown, "lines": strings.Lines, "trim": strings.TrimSpace,
-		"micros": micros, "date": date, "requestID": rand.Text, "who": who,
+		"micros": micros, "date": date, "requestID": rand.Text, "who": caller.Shown,
 	}).ParseFS(files, "templates/*.html")
 })
 
@@ -88,9 +88,6 @@ func note(reasons ...string) string {
 	}
 	return text.Shown(text.Clip(strings.Join(given, "; "), most))
 }
-
-// who shortens "operator operator", the holder of the default certificate.
-func who(caller string) string { return strings.Join(slices.Compact(strings.Fields(caller)), " ") }
 
 func date(unixNS int64) string {
 	if unixNS == 0 {

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -77,7 +78,7 @@ func (s *site) rebootMachine(ctx context.Context, m *machine) error {
 		return err
 	}
 	s.note("%s", said)
-	if !strings.Contains(said, "waiting: node "+m.name+" is cordoned") || strings.Contains(said, "Failed") {
+	if !regexp.MustCompile(`waiting .*node `+m.name+` is cordoned`).MatchString(said) || strings.Contains(said, "Failed") {
 		return fmt.Errorf("the shutdown of %s has not left the cluster waiting for its cordoned node", m.name)
 	}
 	if err := await(ctx, func() error { return s.checkReturned(ctx) }); err != nil {

@@ -98,7 +98,7 @@ func (v *visit) rollBackAndBranch(id string) {
 	v.follow("rollback?")
 	v.see("rollback", "h1", "Roll back to "+id)
 	v.page.Type("button", browser.Enter)
-	v.page.Await("#tree", "went back to "+id)
+	v.page.Await("#tree", "restarted from "+id)
 	c, err := v.Cluster(v.Context(), v.cluster)
 	v.check(err)
 	for _, g := range c.GetGuests() {

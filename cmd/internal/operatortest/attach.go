@@ -78,7 +78,7 @@ func (g *Guests) Refuse(guest string, n int) {
 func (g *Guests) RollBack() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.end(fault.New(fault.Aborted, "cluster demo was rolled back to demo@1"))
+	g.end(fault.New(fault.Aborted, "cluster demo was restarted from demo@1"))
 	g.life, g.end = context.WithCancelCause(context.Background())
 }
 

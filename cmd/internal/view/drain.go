@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"fermata/cmd/internal/render"
 	"fermata/protocol/api"
@@ -53,27 +54,29 @@ func OfDrain(m *api.DrainReport) Drain {
 	return d
 }
 
-// WriteTable writes one line for each cluster, and then what else the operator has to know.
+// problems returns all reasons why the cluster does not simply run elsewhere.
+func (c Drained) problems() string {
+	all := []string{c.Problem, c.Waiting, c.Left}
+	if c.NotDurable {
+		all = append(all, "not durable: "+c.CheckpointID+" is only in the tiers until it has drained")
+	}
+	if c.NotFinal != "" {
+		all = append(all, "not final, so some work is repeated: "+c.NotFinal)
+	}
+	return strings.Join(slices.DeleteFunc(all, func(s string) bool { return s == "" }), "; ")
+}
+
+// WriteTable writes one line for each cluster, and then one for each other cluster that had parts on the node.
 func (d Drain) WriteTable(w io.Writer) error {
 	rows := render.NewRows("CLUSTER", "MOVED", "CHECKPOINT", "PROBLEM")
-	var notes render.Fields
 	for _, c := range d.Clusters {
 		moved := yesNo(c.Moved)
 		if c.Waiting != "" {
 			moved = "waiting"
-			notes.Add(c.Name, "waiting: "+c.Waiting)
 		}
-		rows.Add(c.Name, moved, c.CheckpointID, c.Problem)
-		if c.Left != "" {
-			notes.Add(c.Name, c.Left)
-		}
-		if c.NotDurable {
-			notes.Add(c.Name, "not durable: "+c.CheckpointID+" is only in the tiers until it has drained")
-		}
-		if c.NotFinal != "" {
-			notes.Add(c.Name, "not final, so some work is repeated: "+c.NotFinal)
-		}
+		rows.Add(c.Name, moved, c.CheckpointID, c.problems())
 	}
+	var notes render.Fields
 	for _, c := range d.Parts {
 		notes.Add(c.Name, cmp.Or(c.Problem, "its parts on the node are no longer needed"))
 	}
@@ -83,8 +86,7 @@ func (d Drain) WriteTable(w io.Writer) error {
 	} else {
 		err = rows.Write(w)
 	}
-	noted := func(c Drained) bool { return c.Waiting+c.Left+c.NotFinal != "" || c.NotDurable }
-	if err != nil || len(d.Parts) == 0 && !slices.ContainsFunc(d.Clusters, noted) {
+	if err != nil || len(d.Parts) == 0 {
 		return err
 	}
 	if _, err := fmt.Fprintln(w); err != nil {

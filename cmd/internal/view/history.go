@@ -9,6 +9,7 @@ import (
 
 	"fermata/cmd/internal/render"
 	"fermata/coordinator/history"
+	"fermata/internal/caller"
 	"fermata/protocol/api"
 )
 
@@ -55,7 +56,7 @@ func (e Event) by() string {
 	if e.Operation == nil {
 		return ""
 	}
-	return e.Operation.By
+	return caller.Shown(e.Operation.By)
 }
 
 // Operations is the output of "operations list".
@@ -78,7 +79,7 @@ func OfOperations(m *api.ListOperationsReply) Operations {
 func (d Operations) WriteTable(w io.Writer) error {
 	rows := render.NewRows("ID", "ABOUT", "STATE", "BEGUN", "TOOK", "BY", "TEXT")
 	for _, o := range d.Operations {
-		rows.Add(o.ID, subject(o.Cluster, o.Node), o.State, render.Time(o.Begun), o.took(), o.By, o.Text)
+		rows.Add(o.ID, subject(o.Cluster, o.Node), o.State, render.Time(o.Begun), o.took(), caller.Shown(o.By), o.Text)
 	}
 	return rows.Write(w)
 }
@@ -90,7 +91,7 @@ func (o Operation) WriteTable(w io.Writer) error {
 	f.Add("cluster", o.Cluster)
 	f.Add("node", o.Node)
 	f.Add("state", o.State)
-	f.Add("by", o.By)
+	f.Add("by", caller.Shown(o.By))
 	f.Add("begun", render.Time(o.Begun))
 	f.Add("took", o.took())
 	f.Add("checkpoint", o.CheckpointID)

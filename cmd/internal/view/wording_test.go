@@ -14,7 +14,10 @@ func TestWriteTable_Wording(t *testing.T) {
 		"1 checkpoint and 0 base images in 1 pack, 2 packs": RepoCheck{Checkpoints: 1, Packs: 1, ReadPacks: 2}.WriteTable,
 
 		"web/lan; a restart": OfNode(&api.NodeInfo{OldGateways: []string{"web/lan"}}).WriteTable,
-		"n1    -       -":    Restart{Plan: []Assignment{{Guest: "adopted", Node: "n1"}}}.WriteTable,
+		"sim@9       no room; not final": Drain{
+			Clusters: []Drained{{CheckpointID: "sim@9", Waiting: "no room", NotFinal: "late"}},
+		}.WriteTable,
+		"n1    -       -": Restart{Plan: []Assignment{{Guest: "adopted", Node: "n1"}}}.WriteTable,
 	} {
 		var got strings.Builder
 		if err := write(&got); err != nil || !strings.Contains(got.String(), want) {
