@@ -56,7 +56,7 @@ func (s *operatorServer) MeasureStorage(
 		running.Go(func() {
 			written := sync.OnceFunc(writing.Done)
 			defer written()
-			found, err := s.c.probeStorage(ctx, node, req.GetBytes(), func() { written(); writing.Wait() })
+			found, err := s.c.probeStorage(ctx, node, req, func() { written(); writing.Wait() })
 			if err != nil {
 				found = &api.StorageProbe{Node: node, Problem: text.OneLine(err)}
 			}
@@ -68,9 +68,9 @@ func (s *operatorServer) MeasureStorage(
 }
 
 // probeStorage has a node write, calls between, and has it read.
-func (c *Coordinator) probeStorage(ctx context.Context, node string, bytes uint64, between func()) (
-	*api.StorageProbe, error,
-) {
+func (c *Coordinator) probeStorage(
+	ctx context.Context, node string, req *api.MeasureStorageRequest, between func(),
+) (*api.StorageProbe, error) {
 	info, err := inventory.Lookup(ctx, c.store, node)
 	if err != nil {
 		return nil, err
@@ -87,11 +87,11 @@ func (c *Coordinator) probeStorage(ctx context.Context, node string, bytes uint6
 		return nil, err
 	}
 	ask := func() (*api.StorageProbe, error) {
-		_ = stream.Send(&api.ProbeStorageRequest{Bytes: bytes}) // Recv has the reason of a failure
+		_ = stream.Send(&api.ProbeStorageRequest{Bytes: req.GetBytes(), Metadata: req.GetMetadata()}) // Recv has any error
 		return stream.Recv()
 	}
 	found, err := ask()
-	if err != nil || bytes == 0 || found.GetProblem() != "" {
+	if err != nil || req.GetBytes() == 0 || found.GetProblem() != "" {
 		return found, err
 	}
 	between()

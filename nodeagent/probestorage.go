@@ -34,7 +34,9 @@ func (s *nodeServer) ProbeStorage(stream grpc.BidiStreamingServer[api.ProbeStora
 		_, err := stream.Recv()
 		return err
 	}
-	probe := storage.Probe{Dir: cfg.Repository.Dir, Node: cfg.Name, Bytes: req.GetBytes(), Written: written}
+	probe := storage.Probe{
+		Dir: cfg.Repository.Dir, Node: cfg.Name, Bytes: req.GetBytes(), Metadata: req.GetMetadata(), Written: written,
+	}
 	if err := s.probe(stream.Context(), probe, found); err != nil {
 		found.Problem = text.OneLine(err)
 	}

@@ -3,11 +3,13 @@ package trials
 import (
 	"bufio"
 	"encoding/json"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -33,14 +35,14 @@ func (r *rig) bench(flags ...string) map[string]benchFigure {
 	r.must(&doc, append([]string{"bench", "-o", "json"}, flags...)...)
 	figures := map[string]benchFigure{}
 	for name, value := range doc {
-		if strings.HasSuffix(name, "_ms") || strings.HasSuffix(name, "_per_s") {
+		if strings.HasSuffix(name, "_ms") || strings.HasSuffix(name, "_us") || strings.HasSuffix(name, "_per_s") {
 			var f benchFigure
 			r.check(json.Unmarshal(value, &f))
 			figures[name] = f
 		}
 	}
 	r.Logf("%+v\n%s", figures, doc["advice"])
-	if len(figures) < 17 || len(doc["advice"]) < 100 {
+	if len(figures) < 23 || len(doc["advice"]) < 100 {
 		r.Errorf("figures or advice are missing")
 	}
 	r.wantNoBench()
@@ -81,6 +83,7 @@ func (r *rig) benchUntil(step, size string) *exec.Cmd {
 	r.Helper()
 	cmd := exec.CommandContext(r.Context(), r.Fermata, "--lab", r.Dir, "bench", "--size", size, "--progress=plain",
 		"--rounds=1")
+	cmd.Stdout = new(strings.Builder)
 	said, err := cmd.StderrPipe()
 	r.check(err)
 	r.check(cmd.Start())
@@ -97,6 +100,12 @@ func TestBench_MeasuresAllAndLeavesNothing(t *testing.T) {
 	r := newRig(t, 2)
 	r.start()
 	r.wantMeasured(r.bench("--size", "16MiB", "--rounds", "1"), 1)
+	cmd := r.benchUntil("default checkpoint", "16MiB")
+	r.interruptBench(cmd)
+	finished := regexp.MustCompile(`(?s)\ndirect write +MiB/s +[0-9].*\nmetadata, commit a file +us +[0-9].*ended early`)
+	if said := fmt.Sprint(cmd.Stdout); !finished.MatchString(said) {
+		r.Errorf("an interrupted run prints:\n%s", said)
+	}
 	r.refused(fault.NoSpace, []string{"lower --size"}, "bench", "--size", "8GiB")
 	r.refused(fault.Invalid, []string{"multiple of 2 MiB"}, "bench", "--size", "17MiB")
 	for _, req := range []*api.MeasureStorageRequest{{}, {Nodes: []string{"n1"}, Bytes: 8 << 30}} {

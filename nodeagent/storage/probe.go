@@ -36,6 +36,8 @@ type Probe struct {
 	Dir   string // of the repository
 	Node  string
 	Bytes uint64 // see api.CheckProbeBytes
+	// Metadata asks for the times of operations on names, too.
+	Metadata bool
 	// Written is called between the write and the read.
 	Written func() error
 }
@@ -53,6 +55,11 @@ func (p *Prober) Run(ctx context.Context, probe Probe, found *api.StorageProbe) 
 		return &os.PathError{Op: "statfs", Path: dir, Err: err}
 	}
 	found.SizeBytes, found.FreeBytes = st.Blocks*uint64(st.Frsize), st.Bavail*uint64(st.Frsize)
+	if probe.Metadata {
+		if found.Metadata, err = timeMetadata(ctx, vfs.OS{}, filepath.Join(dir, probeDir), probe.Node); err != nil {
+			return err
+		}
+	}
 	if probe.Bytes == 0 {
 		return nil
 	}

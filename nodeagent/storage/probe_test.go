@@ -6,11 +6,14 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"fermata/imageio/repository"
+	"fermata/imageio/vfs/faultfs"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/mustrun"
@@ -77,6 +80,38 @@ func TestProber_GivesNoTimeWithoutDirectIOOrRoom(t *testing.T) {
 		}
 		wantEmpty(t, packs)
 	}
+}
+
+func TestProber_TimesMetadataOnTheFileSystem(t *testing.T) {
+	mustrun.Need(t, mustrun.Root, mustrun.FUSE)
+	files, dir := faultfs.Temp(t)
+	probe := Probe{Dir: dir, Node: "n1", Metadata: true}
+	if err := os.Mkdir(dir+"/packs", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	leaveFile(t, probe)
+	const delay = 5 * time.Millisecond
+	var fails atomic.Bool
+	files.Rule(func(op faultfs.Op, _ string) (f faultfs.Fault) {
+		if op == faultfs.Link && fails.Load() {
+			f.Errno = unix.EDQUOT
+		} else if op == faultfs.Link {
+			over := make(chan struct{})
+			time.AfterFunc(delay, func() { close(over) })
+			f.Wait = over
+		}
+		return f
+	})
+	found := &api.StorageProbe{}
+	err := new(Prober).Run(t.Context(), probe, found)
+	if m := found.GetMetadata(); err != nil || m.GetLookupNs() == 0 || m.GetCreateNs() == 0 || m.CommitNs < uint64(delay) {
+		t.Errorf("found %v: %v", found, err)
+	}
+	fails.Store(true)
+	if err := new(Prober).Run(t.Context(), probe, found); !errors.Is(err, unix.EDQUOT) || found.Metadata != nil {
+		t.Errorf("over a quota, found %v: %v", found, err)
+	}
+	wantEmpty(t, dir+"/packs")
 }
 
 // leaveFile leaves what a probe does whose agent dies.

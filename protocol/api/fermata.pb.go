@@ -646,8 +646,9 @@ func (*HoldBenchReply) Descriptor() ([]byte, []int) {
 
 type MeasureStorageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Nodes         []string               `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`  // 1 to 1024 different ones
-	Bytes         uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"` // for each node, as in ProbeStorageRequest
+	Nodes         []string               `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`        // 1 to 1024 different ones
+	Bytes         uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`       // for each node, as in ProbeStorageRequest
+	Metadata      bool                   `protobuf:"varint,3,opt,name=metadata,proto3" json:"metadata,omitempty"` // likewise
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -694,6 +695,13 @@ func (x *MeasureStorageRequest) GetBytes() uint64 {
 		return x.Bytes
 	}
 	return 0
+}
+
+func (x *MeasureStorageRequest) GetMetadata() bool {
+	if x != nil {
+		return x.Metadata
+	}
+	return false
 }
 
 type MeasureStorageReply struct {
@@ -743,7 +751,8 @@ func (x *MeasureStorageReply) GetNodes() []*StorageProbe {
 // ProbeStorageRequest asks for the write if it is the first of its call, and for the read if it is the second.
 type ProbeStorageRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Bytes         uint64                 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"` // in the first: a multiple of 2 MiB, at most 4 GiB; with 0, nothing is written
+	Bytes         uint64                 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`       // in the first: a multiple of 2 MiB, at most 4 GiB; with 0, nothing is written
+	Metadata      bool                   `protobuf:"varint,2,opt,name=metadata,proto3" json:"metadata,omitempty"` // in the first: time operations on names before that
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -785,6 +794,13 @@ func (x *ProbeStorageRequest) GetBytes() uint64 {
 	return 0
 }
 
+func (x *ProbeStorageRequest) GetMetadata() bool {
+	if x != nil {
+		return x.Metadata
+	}
+	return false
+}
+
 // StorageProbe says how a node stores, and how long it took to write and read a file around the page cache.
 type StorageProbe struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -795,6 +811,7 @@ type StorageProbe struct {
 	SizeBytes     uint64                 `protobuf:"varint,5,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"` // of the repository's file system; 0: unknown
 	FreeBytes     uint64                 `protobuf:"varint,6,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	Settings      *NodeSettings          `protobuf:"bytes,7,opt,name=settings,proto3" json:"settings,omitempty"` // absent if the node has not answered
+	Metadata      *MetadataTimes         `protobuf:"bytes,8,opt,name=metadata,proto3" json:"metadata,omitempty"` // absent unless it was asked for, and both daemons know it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -878,6 +895,74 @@ func (x *StorageProbe) GetSettings() *NodeSettings {
 	return nil
 }
 
+func (x *StorageProbe) GetMetadata() *MetadataTimes {
+	if x != nil {
+		return x.Metadata
+	}
+	return nil
+}
+
+// MetadataTimes has the mean times of operations on names in the repository's file system.
+type MetadataTimes struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	LookupNs      uint64                 `protobuf:"varint,1,opt,name=lookup_ns,json=lookupNs,proto3" json:"lookup_ns,omitempty"` // to look up a name that does not exist
+	CreateNs      uint64                 `protobuf:"varint,2,opt,name=create_ns,json=createNs,proto3" json:"create_ns,omitempty"` // to create an empty file, and remove it
+	CommitNs      uint64                 `protobuf:"varint,3,opt,name=commit_ns,json=commitNs,proto3" json:"commit_ns,omitempty"` // to make a small file and a second name for it durable, and remove both
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MetadataTimes) Reset() {
+	*x = MetadataTimes{}
+	mi := &file_fermata_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MetadataTimes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MetadataTimes) ProtoMessage() {}
+
+func (x *MetadataTimes) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MetadataTimes.ProtoReflect.Descriptor instead.
+func (*MetadataTimes) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *MetadataTimes) GetLookupNs() uint64 {
+	if x != nil {
+		return x.LookupNs
+	}
+	return 0
+}
+
+func (x *MetadataTimes) GetCreateNs() uint64 {
+	if x != nil {
+		return x.CreateNs
+	}
+	return 0
+}
+
+func (x *MetadataTimes) GetCommitNs() uint64 {
+	if x != nil {
+		return x.CommitNs
+	}
+	return 0
+}
+
 // NodeSettings has those settings of an agent on which the cost of a checkpoint depends.
 type NodeSettings struct {
 	state                protoimpl.MessageState `protogen:"open.v1"`
@@ -894,7 +979,7 @@ type NodeSettings struct {
 
 func (x *NodeSettings) Reset() {
 	*x = NodeSettings{}
-	mi := &file_fermata_proto_msgTypes[6]
+	mi := &file_fermata_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -906,7 +991,7 @@ func (x *NodeSettings) String() string {
 func (*NodeSettings) ProtoMessage() {}
 
 func (x *NodeSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[6]
+	mi := &file_fermata_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -919,7 +1004,7 @@ func (x *NodeSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSettings.ProtoReflect.Descriptor instead.
 func (*NodeSettings) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{6}
+	return file_fermata_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *NodeSettings) GetCaptureBytes() uint64 {
@@ -982,7 +1067,7 @@ type BrowseRequest struct {
 
 func (x *BrowseRequest) Reset() {
 	*x = BrowseRequest{}
-	mi := &file_fermata_proto_msgTypes[7]
+	mi := &file_fermata_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -994,7 +1079,7 @@ func (x *BrowseRequest) String() string {
 func (*BrowseRequest) ProtoMessage() {}
 
 func (x *BrowseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[7]
+	mi := &file_fermata_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1007,7 +1092,7 @@ func (x *BrowseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrowseRequest.ProtoReflect.Descriptor instead.
 func (*BrowseRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{7}
+	return file_fermata_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *BrowseRequest) GetPage() string {
@@ -1043,7 +1128,7 @@ type BrowseReply struct {
 
 func (x *BrowseReply) Reset() {
 	*x = BrowseReply{}
-	mi := &file_fermata_proto_msgTypes[8]
+	mi := &file_fermata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1055,7 +1140,7 @@ func (x *BrowseReply) String() string {
 func (*BrowseReply) ProtoMessage() {}
 
 func (x *BrowseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[8]
+	mi := &file_fermata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1068,7 +1153,7 @@ func (x *BrowseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrowseReply.ProtoReflect.Descriptor instead.
 func (*BrowseReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{8}
+	return file_fermata_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *BrowseReply) GetStatus() uint32 {
@@ -1111,7 +1196,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fermata_proto_msgTypes[9]
+	mi := &file_fermata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1123,7 +1208,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[9]
+	mi := &file_fermata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1136,7 +1221,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{9}
+	return file_fermata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Job) GetUid() uint32 {
@@ -1179,7 +1264,7 @@ type BeginAttemptRequest struct {
 
 func (x *BeginAttemptRequest) Reset() {
 	*x = BeginAttemptRequest{}
-	mi := &file_fermata_proto_msgTypes[10]
+	mi := &file_fermata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1191,7 +1276,7 @@ func (x *BeginAttemptRequest) String() string {
 func (*BeginAttemptRequest) ProtoMessage() {}
 
 func (x *BeginAttemptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[10]
+	mi := &file_fermata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1204,7 +1289,7 @@ func (x *BeginAttemptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginAttemptRequest.ProtoReflect.Descriptor instead.
 func (*BeginAttemptRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{10}
+	return file_fermata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *BeginAttemptRequest) GetKey() string {
@@ -1279,7 +1364,7 @@ type EndAttemptRequest struct {
 
 func (x *EndAttemptRequest) Reset() {
 	*x = EndAttemptRequest{}
-	mi := &file_fermata_proto_msgTypes[11]
+	mi := &file_fermata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1291,7 +1376,7 @@ func (x *EndAttemptRequest) String() string {
 func (*EndAttemptRequest) ProtoMessage() {}
 
 func (x *EndAttemptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[11]
+	mi := &file_fermata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1304,7 +1389,7 @@ func (x *EndAttemptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndAttemptRequest.ProtoReflect.Descriptor instead.
 func (*EndAttemptRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{11}
+	return file_fermata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *EndAttemptRequest) GetFinished() bool {
@@ -1323,7 +1408,7 @@ type EndAttemptReply struct {
 
 func (x *EndAttemptReply) Reset() {
 	*x = EndAttemptReply{}
-	mi := &file_fermata_proto_msgTypes[12]
+	mi := &file_fermata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1335,7 +1420,7 @@ func (x *EndAttemptReply) String() string {
 func (*EndAttemptReply) ProtoMessage() {}
 
 func (x *EndAttemptReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[12]
+	mi := &file_fermata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1348,7 +1433,7 @@ func (x *EndAttemptReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndAttemptReply.ProtoReflect.Descriptor instead.
 func (*EndAttemptReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{12}
+	return file_fermata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *EndAttemptReply) GetWarning() string {
@@ -1369,7 +1454,7 @@ type EndJobRequest struct {
 
 func (x *EndJobRequest) Reset() {
 	*x = EndJobRequest{}
-	mi := &file_fermata_proto_msgTypes[13]
+	mi := &file_fermata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1381,7 +1466,7 @@ func (x *EndJobRequest) String() string {
 func (*EndJobRequest) ProtoMessage() {}
 
 func (x *EndJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[13]
+	mi := &file_fermata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1394,7 +1479,7 @@ func (x *EndJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndJobRequest.ProtoReflect.Descriptor instead.
 func (*EndJobRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{13}
+	return file_fermata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EndJobRequest) GetJob() *Job {
@@ -1427,7 +1512,7 @@ type EndJobReply struct {
 
 func (x *EndJobReply) Reset() {
 	*x = EndJobReply{}
-	mi := &file_fermata_proto_msgTypes[14]
+	mi := &file_fermata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1439,7 +1524,7 @@ func (x *EndJobReply) String() string {
 func (*EndJobReply) ProtoMessage() {}
 
 func (x *EndJobReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[14]
+	mi := &file_fermata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1452,7 +1537,7 @@ func (x *EndJobReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndJobReply.ProtoReflect.Descriptor instead.
 func (*EndJobReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{14}
+	return file_fermata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *EndJobReply) GetCluster() string {
@@ -1471,7 +1556,7 @@ type CreateClusterRequest struct {
 
 func (x *CreateClusterRequest) Reset() {
 	*x = CreateClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[15]
+	mi := &file_fermata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1568,7 @@ func (x *CreateClusterRequest) String() string {
 func (*CreateClusterRequest) ProtoMessage() {}
 
 func (x *CreateClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[15]
+	mi := &file_fermata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1581,7 @@ func (x *CreateClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateClusterRequest.ProtoReflect.Descriptor instead.
 func (*CreateClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{15}
+	return file_fermata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CreateClusterRequest) GetSpecYaml() []byte {
@@ -1514,7 +1599,7 @@ type ListClustersRequest struct {
 
 func (x *ListClustersRequest) Reset() {
 	*x = ListClustersRequest{}
-	mi := &file_fermata_proto_msgTypes[16]
+	mi := &file_fermata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1526,7 +1611,7 @@ func (x *ListClustersRequest) String() string {
 func (*ListClustersRequest) ProtoMessage() {}
 
 func (x *ListClustersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[16]
+	mi := &file_fermata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1539,7 +1624,7 @@ func (x *ListClustersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClustersRequest.ProtoReflect.Descriptor instead.
 func (*ListClustersRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{16}
+	return file_fermata_proto_rawDescGZIP(), []int{17}
 }
 
 type ListClustersReply struct {
@@ -1551,7 +1636,7 @@ type ListClustersReply struct {
 
 func (x *ListClustersReply) Reset() {
 	*x = ListClustersReply{}
-	mi := &file_fermata_proto_msgTypes[17]
+	mi := &file_fermata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1563,7 +1648,7 @@ func (x *ListClustersReply) String() string {
 func (*ListClustersReply) ProtoMessage() {}
 
 func (x *ListClustersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[17]
+	mi := &file_fermata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1576,7 +1661,7 @@ func (x *ListClustersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListClustersReply.ProtoReflect.Descriptor instead.
 func (*ListClustersReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{17}
+	return file_fermata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListClustersReply) GetClusters() []*Cluster {
@@ -1595,7 +1680,7 @@ type GetImageRequest struct {
 
 func (x *GetImageRequest) Reset() {
 	*x = GetImageRequest{}
-	mi := &file_fermata_proto_msgTypes[18]
+	mi := &file_fermata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1607,7 +1692,7 @@ func (x *GetImageRequest) String() string {
 func (*GetImageRequest) ProtoMessage() {}
 
 func (x *GetImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[18]
+	mi := &file_fermata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1620,7 +1705,7 @@ func (x *GetImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetImageRequest.ProtoReflect.Descriptor instead.
 func (*GetImageRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{18}
+	return file_fermata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetImageRequest) GetName() string {
@@ -1639,7 +1724,7 @@ type GetImageReply struct {
 
 func (x *GetImageReply) Reset() {
 	*x = GetImageReply{}
-	mi := &file_fermata_proto_msgTypes[19]
+	mi := &file_fermata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1651,7 +1736,7 @@ func (x *GetImageReply) String() string {
 func (*GetImageReply) ProtoMessage() {}
 
 func (x *GetImageReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[19]
+	mi := &file_fermata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1664,7 +1749,7 @@ func (x *GetImageReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetImageReply.ProtoReflect.Descriptor instead.
 func (*GetImageReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{19}
+	return file_fermata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetImageReply) GetContent() string {
@@ -1683,7 +1768,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[20]
+	mi := &file_fermata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1695,7 +1780,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[20]
+	mi := &file_fermata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1708,7 +1793,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{20}
+	return file_fermata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *GetClusterRequest) GetName() string {
@@ -1734,7 +1819,7 @@ type StartClusterRequest struct {
 
 func (x *StartClusterRequest) Reset() {
 	*x = StartClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[21]
+	mi := &file_fermata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1746,7 +1831,7 @@ func (x *StartClusterRequest) String() string {
 func (*StartClusterRequest) ProtoMessage() {}
 
 func (x *StartClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[21]
+	mi := &file_fermata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1759,7 +1844,7 @@ func (x *StartClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartClusterRequest.ProtoReflect.Descriptor instead.
 func (*StartClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{21}
+	return file_fermata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *StartClusterRequest) GetName() string {
@@ -1806,7 +1891,7 @@ type MemoryArrival struct {
 
 func (x *MemoryArrival) Reset() {
 	*x = MemoryArrival{}
-	mi := &file_fermata_proto_msgTypes[22]
+	mi := &file_fermata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1818,7 +1903,7 @@ func (x *MemoryArrival) String() string {
 func (*MemoryArrival) ProtoMessage() {}
 
 func (x *MemoryArrival) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[22]
+	mi := &file_fermata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1831,7 +1916,7 @@ func (x *MemoryArrival) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryArrival.ProtoReflect.Descriptor instead.
 func (*MemoryArrival) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{22}
+	return file_fermata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *MemoryArrival) GetMissingBytes() uint64 {
@@ -1897,7 +1982,7 @@ type GuestLoad struct {
 
 func (x *GuestLoad) Reset() {
 	*x = GuestLoad{}
-	mi := &file_fermata_proto_msgTypes[23]
+	mi := &file_fermata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1909,7 +1994,7 @@ func (x *GuestLoad) String() string {
 func (*GuestLoad) ProtoMessage() {}
 
 func (x *GuestLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[23]
+	mi := &file_fermata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1922,7 +2007,7 @@ func (x *GuestLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestLoad.ProtoReflect.Descriptor instead.
 func (*GuestLoad) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{23}
+	return file_fermata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *GuestLoad) GetGuest() string {
@@ -1971,7 +2056,7 @@ type StepTime struct {
 
 func (x *StepTime) Reset() {
 	*x = StepTime{}
-	mi := &file_fermata_proto_msgTypes[24]
+	mi := &file_fermata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1983,7 +2068,7 @@ func (x *StepTime) String() string {
 func (*StepTime) ProtoMessage() {}
 
 func (x *StepTime) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[24]
+	mi := &file_fermata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1996,7 +2081,7 @@ func (x *StepTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepTime.ProtoReflect.Descriptor instead.
 func (*StepTime) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{24}
+	return file_fermata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StepTime) GetStep() string {
@@ -2023,7 +2108,7 @@ type StopClusterRequest struct {
 
 func (x *StopClusterRequest) Reset() {
 	*x = StopClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[25]
+	mi := &file_fermata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2035,7 +2120,7 @@ func (x *StopClusterRequest) String() string {
 func (*StopClusterRequest) ProtoMessage() {}
 
 func (x *StopClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[25]
+	mi := &file_fermata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2048,7 +2133,7 @@ func (x *StopClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StopClusterRequest.ProtoReflect.Descriptor instead.
 func (*StopClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{25}
+	return file_fermata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StopClusterRequest) GetName() string {
@@ -2075,7 +2160,7 @@ type DeleteClusterRequest struct {
 
 func (x *DeleteClusterRequest) Reset() {
 	*x = DeleteClusterRequest{}
-	mi := &file_fermata_proto_msgTypes[26]
+	mi := &file_fermata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2087,7 +2172,7 @@ func (x *DeleteClusterRequest) String() string {
 func (*DeleteClusterRequest) ProtoMessage() {}
 
 func (x *DeleteClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[26]
+	mi := &file_fermata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2100,7 +2185,7 @@ func (x *DeleteClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteClusterRequest.ProtoReflect.Descriptor instead.
 func (*DeleteClusterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{26}
+	return file_fermata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DeleteClusterRequest) GetName() string {
@@ -2126,7 +2211,7 @@ type DeleteClusterReply struct {
 
 func (x *DeleteClusterReply) Reset() {
 	*x = DeleteClusterReply{}
-	mi := &file_fermata_proto_msgTypes[27]
+	mi := &file_fermata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2138,7 +2223,7 @@ func (x *DeleteClusterReply) String() string {
 func (*DeleteClusterReply) ProtoMessage() {}
 
 func (x *DeleteClusterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[27]
+	mi := &file_fermata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2151,7 +2236,7 @@ func (x *DeleteClusterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteClusterReply.ProtoReflect.Descriptor instead.
 func (*DeleteClusterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{27}
+	return file_fermata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DeleteClusterReply) GetDropped() []string {
@@ -2171,7 +2256,7 @@ type SetScheduleRequest struct {
 
 func (x *SetScheduleRequest) Reset() {
 	*x = SetScheduleRequest{}
-	mi := &file_fermata_proto_msgTypes[28]
+	mi := &file_fermata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2183,7 +2268,7 @@ func (x *SetScheduleRequest) String() string {
 func (*SetScheduleRequest) ProtoMessage() {}
 
 func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[28]
+	mi := &file_fermata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2196,7 +2281,7 @@ func (x *SetScheduleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetScheduleRequest.ProtoReflect.Descriptor instead.
 func (*SetScheduleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{28}
+	return file_fermata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SetScheduleRequest) GetCluster() string {
@@ -2228,7 +2313,7 @@ type CheckpointSchedule struct {
 
 func (x *CheckpointSchedule) Reset() {
 	*x = CheckpointSchedule{}
-	mi := &file_fermata_proto_msgTypes[29]
+	mi := &file_fermata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2240,7 +2325,7 @@ func (x *CheckpointSchedule) String() string {
 func (*CheckpointSchedule) ProtoMessage() {}
 
 func (x *CheckpointSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[29]
+	mi := &file_fermata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2253,7 +2338,7 @@ func (x *CheckpointSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointSchedule.ProtoReflect.Descriptor instead.
 func (*CheckpointSchedule) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{29}
+	return file_fermata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CheckpointSchedule) GetEvery() string {
@@ -2305,7 +2390,7 @@ type Retention struct {
 
 func (x *Retention) Reset() {
 	*x = Retention{}
-	mi := &file_fermata_proto_msgTypes[30]
+	mi := &file_fermata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2317,7 +2402,7 @@ func (x *Retention) String() string {
 func (*Retention) ProtoMessage() {}
 
 func (x *Retention) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[30]
+	mi := &file_fermata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2330,7 +2415,7 @@ func (x *Retention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retention.ProtoReflect.Descriptor instead.
 func (*Retention) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{30}
+	return file_fermata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Retention) GetLast() uint32 {
@@ -2388,7 +2473,7 @@ type ScheduleStatus struct {
 
 func (x *ScheduleStatus) Reset() {
 	*x = ScheduleStatus{}
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2400,7 +2485,7 @@ func (x *ScheduleStatus) String() string {
 func (*ScheduleStatus) ProtoMessage() {}
 
 func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[31]
+	mi := &file_fermata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2413,7 +2498,7 @@ func (x *ScheduleStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleStatus.ProtoReflect.Descriptor instead.
 func (*ScheduleStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{31}
+	return file_fermata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ScheduleStatus) GetSchedule() *CheckpointSchedule {
@@ -2496,7 +2581,7 @@ type SetRecoveryRequest struct {
 
 func (x *SetRecoveryRequest) Reset() {
 	*x = SetRecoveryRequest{}
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2508,7 +2593,7 @@ func (x *SetRecoveryRequest) String() string {
 func (*SetRecoveryRequest) ProtoMessage() {}
 
 func (x *SetRecoveryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[32]
+	mi := &file_fermata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2521,7 +2606,7 @@ func (x *SetRecoveryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetRecoveryRequest.ProtoReflect.Descriptor instead.
 func (*SetRecoveryRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{32}
+	return file_fermata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SetRecoveryRequest) GetCluster() string {
@@ -2554,7 +2639,7 @@ type RecoveryPolicy struct {
 
 func (x *RecoveryPolicy) Reset() {
 	*x = RecoveryPolicy{}
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2566,7 +2651,7 @@ func (x *RecoveryPolicy) String() string {
 func (*RecoveryPolicy) ProtoMessage() {}
 
 func (x *RecoveryPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[33]
+	mi := &file_fermata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2579,7 +2664,7 @@ func (x *RecoveryPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryPolicy.ProtoReflect.Descriptor instead.
 func (*RecoveryPolicy) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{33}
+	return file_fermata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RecoveryPolicy) GetMode() string {
@@ -2640,7 +2725,7 @@ type RecoveryStatus struct {
 
 func (x *RecoveryStatus) Reset() {
 	*x = RecoveryStatus{}
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2652,7 +2737,7 @@ func (x *RecoveryStatus) String() string {
 func (*RecoveryStatus) ProtoMessage() {}
 
 func (x *RecoveryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[34]
+	mi := &file_fermata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2665,7 +2750,7 @@ func (x *RecoveryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryStatus.ProtoReflect.Descriptor instead.
 func (*RecoveryStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{34}
+	return file_fermata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RecoveryStatus) GetPolicy() *RecoveryPolicy {
@@ -2753,7 +2838,7 @@ type CheckpointRequest struct {
 
 func (x *CheckpointRequest) Reset() {
 	*x = CheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2765,7 +2850,7 @@ func (x *CheckpointRequest) String() string {
 func (*CheckpointRequest) ProtoMessage() {}
 
 func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[35]
+	mi := &file_fermata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2778,7 +2863,7 @@ func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{35}
+	return file_fermata_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CheckpointRequest) GetCluster() string {
@@ -2867,7 +2952,7 @@ type CancelCheckpointRequest struct {
 
 func (x *CancelCheckpointRequest) Reset() {
 	*x = CancelCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2879,7 +2964,7 @@ func (x *CancelCheckpointRequest) String() string {
 func (*CancelCheckpointRequest) ProtoMessage() {}
 
 func (x *CancelCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[36]
+	mi := &file_fermata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2892,7 +2977,7 @@ func (x *CancelCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CancelCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{36}
+	return file_fermata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *CancelCheckpointRequest) GetCluster() string {
@@ -2910,7 +2995,7 @@ type CancelCheckpointReply struct {
 
 func (x *CancelCheckpointReply) Reset() {
 	*x = CancelCheckpointReply{}
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2922,7 +3007,7 @@ func (x *CancelCheckpointReply) String() string {
 func (*CancelCheckpointReply) ProtoMessage() {}
 
 func (x *CancelCheckpointReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[37]
+	mi := &file_fermata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2935,7 +3020,7 @@ func (x *CancelCheckpointReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelCheckpointReply.ProtoReflect.Descriptor instead.
 func (*CancelCheckpointReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{37}
+	return file_fermata_proto_rawDescGZIP(), []int{38}
 }
 
 type ListCheckpointsRequest struct {
@@ -2947,7 +3032,7 @@ type ListCheckpointsRequest struct {
 
 func (x *ListCheckpointsRequest) Reset() {
 	*x = ListCheckpointsRequest{}
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2959,7 +3044,7 @@ func (x *ListCheckpointsRequest) String() string {
 func (*ListCheckpointsRequest) ProtoMessage() {}
 
 func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[38]
+	mi := &file_fermata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2972,7 +3057,7 @@ func (x *ListCheckpointsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsRequest.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{38}
+	return file_fermata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ListCheckpointsRequest) GetCluster() string {
@@ -2991,7 +3076,7 @@ type ListCheckpointsReply struct {
 
 func (x *ListCheckpointsReply) Reset() {
 	*x = ListCheckpointsReply{}
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3003,7 +3088,7 @@ func (x *ListCheckpointsReply) String() string {
 func (*ListCheckpointsReply) ProtoMessage() {}
 
 func (x *ListCheckpointsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[39]
+	mi := &file_fermata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3016,7 +3101,7 @@ func (x *ListCheckpointsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCheckpointsReply.ProtoReflect.Descriptor instead.
 func (*ListCheckpointsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{39}
+	return file_fermata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListCheckpointsReply) GetCheckpoints() []*Checkpoint {
@@ -3035,7 +3120,7 @@ type GetCheckpointRequest struct {
 
 func (x *GetCheckpointRequest) Reset() {
 	*x = GetCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3047,7 +3132,7 @@ func (x *GetCheckpointRequest) String() string {
 func (*GetCheckpointRequest) ProtoMessage() {}
 
 func (x *GetCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[40]
+	mi := &file_fermata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3060,7 +3145,7 @@ func (x *GetCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*GetCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{40}
+	return file_fermata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *GetCheckpointRequest) GetId() string {
@@ -3079,7 +3164,7 @@ type VerifyCheckpointRequest struct {
 
 func (x *VerifyCheckpointRequest) Reset() {
 	*x = VerifyCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3091,7 +3176,7 @@ func (x *VerifyCheckpointRequest) String() string {
 func (*VerifyCheckpointRequest) ProtoMessage() {}
 
 func (x *VerifyCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[41]
+	mi := &file_fermata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3104,7 +3189,7 @@ func (x *VerifyCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*VerifyCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{41}
+	return file_fermata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *VerifyCheckpointRequest) GetId() string {
@@ -3123,7 +3208,7 @@ type DeleteCheckpointRequest struct {
 
 func (x *DeleteCheckpointRequest) Reset() {
 	*x = DeleteCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3135,7 +3220,7 @@ func (x *DeleteCheckpointRequest) String() string {
 func (*DeleteCheckpointRequest) ProtoMessage() {}
 
 func (x *DeleteCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[42]
+	mi := &file_fermata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3148,7 +3233,7 @@ func (x *DeleteCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{42}
+	return file_fermata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DeleteCheckpointRequest) GetId() string {
@@ -3167,7 +3252,7 @@ type DeleteCheckpointReply struct {
 
 func (x *DeleteCheckpointReply) Reset() {
 	*x = DeleteCheckpointReply{}
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3179,7 +3264,7 @@ func (x *DeleteCheckpointReply) String() string {
 func (*DeleteCheckpointReply) ProtoMessage() {}
 
 func (x *DeleteCheckpointReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[43]
+	mi := &file_fermata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3192,7 +3277,7 @@ func (x *DeleteCheckpointReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteCheckpointReply.ProtoReflect.Descriptor instead.
 func (*DeleteCheckpointReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{43}
+	return file_fermata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DeleteCheckpointReply) GetFreedBytes() uint64 {
@@ -3224,7 +3309,7 @@ type RestartRequest struct {
 
 func (x *RestartRequest) Reset() {
 	*x = RestartRequest{}
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3236,7 +3321,7 @@ func (x *RestartRequest) String() string {
 func (*RestartRequest) ProtoMessage() {}
 
 func (x *RestartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[44]
+	mi := &file_fermata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3249,7 +3334,7 @@ func (x *RestartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartRequest.ProtoReflect.Descriptor instead.
 func (*RestartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{44}
+	return file_fermata_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RestartRequest) GetCluster() string {
@@ -3355,7 +3440,7 @@ type BranchRequest struct {
 
 func (x *BranchRequest) Reset() {
 	*x = BranchRequest{}
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3367,7 +3452,7 @@ func (x *BranchRequest) String() string {
 func (*BranchRequest) ProtoMessage() {}
 
 func (x *BranchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[45]
+	mi := &file_fermata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3380,7 +3465,7 @@ func (x *BranchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BranchRequest.ProtoReflect.Descriptor instead.
 func (*BranchRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{45}
+	return file_fermata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *BranchRequest) GetCheckpointId() string {
@@ -3461,7 +3546,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3473,7 +3558,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[46]
+	mi := &file_fermata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3486,7 +3571,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{46}
+	return file_fermata_proto_rawDescGZIP(), []int{47}
 }
 
 type ListNodesReply struct {
@@ -3498,7 +3583,7 @@ type ListNodesReply struct {
 
 func (x *ListNodesReply) Reset() {
 	*x = ListNodesReply{}
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3510,7 +3595,7 @@ func (x *ListNodesReply) String() string {
 func (*ListNodesReply) ProtoMessage() {}
 
 func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[47]
+	mi := &file_fermata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3523,7 +3608,7 @@ func (x *ListNodesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesReply.ProtoReflect.Descriptor instead.
 func (*ListNodesReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{47}
+	return file_fermata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListNodesReply) GetNodes() []*NodeInfo {
@@ -3542,7 +3627,7 @@ type GetNodeRequest struct {
 
 func (x *GetNodeRequest) Reset() {
 	*x = GetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3554,7 +3639,7 @@ func (x *GetNodeRequest) String() string {
 func (*GetNodeRequest) ProtoMessage() {}
 
 func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[48]
+	mi := &file_fermata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3567,7 +3652,7 @@ func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{48}
+	return file_fermata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *GetNodeRequest) GetName() string {
@@ -3588,7 +3673,7 @@ type CordonNodeRequest struct {
 
 func (x *CordonNodeRequest) Reset() {
 	*x = CordonNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3600,7 +3685,7 @@ func (x *CordonNodeRequest) String() string {
 func (*CordonNodeRequest) ProtoMessage() {}
 
 func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[49]
+	mi := &file_fermata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3613,7 +3698,7 @@ func (x *CordonNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CordonNodeRequest.ProtoReflect.Descriptor instead.
 func (*CordonNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{49}
+	return file_fermata_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *CordonNodeRequest) GetName() string {
@@ -3650,7 +3735,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3662,7 +3747,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[50]
+	mi := &file_fermata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3675,7 +3760,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{50}
+	return file_fermata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -3712,7 +3797,7 @@ type DrainReport struct {
 
 func (x *DrainReport) Reset() {
 	*x = DrainReport{}
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3724,7 +3809,7 @@ func (x *DrainReport) String() string {
 func (*DrainReport) ProtoMessage() {}
 
 func (x *DrainReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[51]
+	mi := &file_fermata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3737,7 +3822,7 @@ func (x *DrainReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainReport.ProtoReflect.Descriptor instead.
 func (*DrainReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{51}
+	return file_fermata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DrainReport) GetNode() string {
@@ -3784,7 +3869,7 @@ type DrainedCluster struct {
 
 func (x *DrainedCluster) Reset() {
 	*x = DrainedCluster{}
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3796,7 +3881,7 @@ func (x *DrainedCluster) String() string {
 func (*DrainedCluster) ProtoMessage() {}
 
 func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[52]
+	mi := &file_fermata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3809,7 +3894,7 @@ func (x *DrainedCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainedCluster.ProtoReflect.Descriptor instead.
 func (*DrainedCluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{52}
+	return file_fermata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *DrainedCluster) GetName() string {
@@ -3877,7 +3962,7 @@ type ForgetNodeRequest struct {
 
 func (x *ForgetNodeRequest) Reset() {
 	*x = ForgetNodeRequest{}
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3889,7 +3974,7 @@ func (x *ForgetNodeRequest) String() string {
 func (*ForgetNodeRequest) ProtoMessage() {}
 
 func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[53]
+	mi := &file_fermata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3902,7 +3987,7 @@ func (x *ForgetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNodeRequest.ProtoReflect.Descriptor instead.
 func (*ForgetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{53}
+	return file_fermata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ForgetNodeRequest) GetName() string {
@@ -3920,7 +4005,7 @@ type ForgetNodeReply struct {
 
 func (x *ForgetNodeReply) Reset() {
 	*x = ForgetNodeReply{}
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3932,7 +4017,7 @@ func (x *ForgetNodeReply) String() string {
 func (*ForgetNodeReply) ProtoMessage() {}
 
 func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[54]
+	mi := &file_fermata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3945,7 +4030,7 @@ func (x *ForgetNodeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNodeReply.ProtoReflect.Descriptor instead.
 func (*ForgetNodeReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{54}
+	return file_fermata_proto_rawDescGZIP(), []int{55}
 }
 
 type GetRevocationsRequest struct {
@@ -3956,7 +4041,7 @@ type GetRevocationsRequest struct {
 
 func (x *GetRevocationsRequest) Reset() {
 	*x = GetRevocationsRequest{}
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3968,7 +4053,7 @@ func (x *GetRevocationsRequest) String() string {
 func (*GetRevocationsRequest) ProtoMessage() {}
 
 func (x *GetRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[55]
+	mi := &file_fermata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3981,7 +4066,7 @@ func (x *GetRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*GetRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{55}
+	return file_fermata_proto_rawDescGZIP(), []int{56}
 }
 
 // RevocationList names the certificates that are revoked. A list only grows.
@@ -3995,7 +4080,7 @@ type RevocationList struct {
 
 func (x *RevocationList) Reset() {
 	*x = RevocationList{}
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4007,7 +4092,7 @@ func (x *RevocationList) String() string {
 func (*RevocationList) ProtoMessage() {}
 
 func (x *RevocationList) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[56]
+	mi := &file_fermata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4020,7 +4105,7 @@ func (x *RevocationList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevocationList.ProtoReflect.Descriptor instead.
 func (*RevocationList) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{56}
+	return file_fermata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RevocationList) GetCrl() []byte {
@@ -4049,7 +4134,7 @@ type ReadHistoryRequest struct {
 
 func (x *ReadHistoryRequest) Reset() {
 	*x = ReadHistoryRequest{}
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4061,7 +4146,7 @@ func (x *ReadHistoryRequest) String() string {
 func (*ReadHistoryRequest) ProtoMessage() {}
 
 func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[57]
+	mi := &file_fermata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4074,7 +4159,7 @@ func (x *ReadHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ReadHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{57}
+	return file_fermata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ReadHistoryRequest) GetCluster() string {
@@ -4115,7 +4200,7 @@ type ReadHistoryReply struct {
 
 func (x *ReadHistoryReply) Reset() {
 	*x = ReadHistoryReply{}
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4127,7 +4212,7 @@ func (x *ReadHistoryReply) String() string {
 func (*ReadHistoryReply) ProtoMessage() {}
 
 func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[58]
+	mi := &file_fermata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4140,7 +4225,7 @@ func (x *ReadHistoryReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadHistoryReply.ProtoReflect.Descriptor instead.
 func (*ReadHistoryReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{58}
+	return file_fermata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ReadHistoryReply) GetEntries() []*HistoryEntry {
@@ -4174,7 +4259,7 @@ type HistoryEntry struct {
 
 func (x *HistoryEntry) Reset() {
 	*x = HistoryEntry{}
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4186,7 +4271,7 @@ func (x *HistoryEntry) String() string {
 func (*HistoryEntry) ProtoMessage() {}
 
 func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[59]
+	mi := &file_fermata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4199,7 +4284,7 @@ func (x *HistoryEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryEntry.ProtoReflect.Descriptor instead.
 func (*HistoryEntry) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{59}
+	return file_fermata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *HistoryEntry) GetNumber() uint64 {
@@ -4278,7 +4363,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4290,7 +4375,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[60]
+	mi := &file_fermata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4303,7 +4388,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{60}
+	return file_fermata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Operation) GetId() string {
@@ -4393,7 +4478,7 @@ type ListOperationsRequest struct {
 
 func (x *ListOperationsRequest) Reset() {
 	*x = ListOperationsRequest{}
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4405,7 +4490,7 @@ func (x *ListOperationsRequest) String() string {
 func (*ListOperationsRequest) ProtoMessage() {}
 
 func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[61]
+	mi := &file_fermata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4418,7 +4503,7 @@ func (x *ListOperationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsRequest.ProtoReflect.Descriptor instead.
 func (*ListOperationsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{61}
+	return file_fermata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListOperationsRequest) GetCluster() string {
@@ -4444,7 +4529,7 @@ type ListOperationsReply struct {
 
 func (x *ListOperationsReply) Reset() {
 	*x = ListOperationsReply{}
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4456,7 +4541,7 @@ func (x *ListOperationsReply) String() string {
 func (*ListOperationsReply) ProtoMessage() {}
 
 func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[62]
+	mi := &file_fermata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4469,7 +4554,7 @@ func (x *ListOperationsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListOperationsReply.ProtoReflect.Descriptor instead.
 func (*ListOperationsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{62}
+	return file_fermata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ListOperationsReply) GetOperations() []*Operation {
@@ -4489,7 +4574,7 @@ type GetOperationRequest struct {
 
 func (x *GetOperationRequest) Reset() {
 	*x = GetOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4501,7 +4586,7 @@ func (x *GetOperationRequest) String() string {
 func (*GetOperationRequest) ProtoMessage() {}
 
 func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[63]
+	mi := &file_fermata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4514,7 +4599,7 @@ func (x *GetOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetOperationRequest.ProtoReflect.Descriptor instead.
 func (*GetOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{63}
+	return file_fermata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GetOperationRequest) GetId() string {
@@ -4540,7 +4625,7 @@ type CancelOperationRequest struct {
 
 func (x *CancelOperationRequest) Reset() {
 	*x = CancelOperationRequest{}
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4552,7 +4637,7 @@ func (x *CancelOperationRequest) String() string {
 func (*CancelOperationRequest) ProtoMessage() {}
 
 func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[64]
+	mi := &file_fermata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4565,7 +4650,7 @@ func (x *CancelOperationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelOperationRequest.ProtoReflect.Descriptor instead.
 func (*CancelOperationRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{64}
+	return file_fermata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *CancelOperationRequest) GetId() string {
@@ -4588,7 +4673,7 @@ type ConsoleRequest struct {
 
 func (x *ConsoleRequest) Reset() {
 	*x = ConsoleRequest{}
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4600,7 +4685,7 @@ func (x *ConsoleRequest) String() string {
 func (*ConsoleRequest) ProtoMessage() {}
 
 func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[65]
+	mi := &file_fermata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4613,7 +4698,7 @@ func (x *ConsoleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleRequest.ProtoReflect.Descriptor instead.
 func (*ConsoleRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{65}
+	return file_fermata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ConsoleRequest) GetCluster() string {
@@ -4661,7 +4746,7 @@ type ConsoleChunk struct {
 
 func (x *ConsoleChunk) Reset() {
 	*x = ConsoleChunk{}
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4673,7 +4758,7 @@ func (x *ConsoleChunk) String() string {
 func (*ConsoleChunk) ProtoMessage() {}
 
 func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[66]
+	mi := &file_fermata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4686,7 +4771,7 @@ func (x *ConsoleChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConsoleChunk.ProtoReflect.Descriptor instead.
 func (*ConsoleChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{66}
+	return file_fermata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ConsoleChunk) GetData() []byte {
@@ -4713,7 +4798,7 @@ type ScreenshotRequest struct {
 
 func (x *ScreenshotRequest) Reset() {
 	*x = ScreenshotRequest{}
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4725,7 +4810,7 @@ func (x *ScreenshotRequest) String() string {
 func (*ScreenshotRequest) ProtoMessage() {}
 
 func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[67]
+	mi := &file_fermata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4738,7 +4823,7 @@ func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotRequest.ProtoReflect.Descriptor instead.
 func (*ScreenshotRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{67}
+	return file_fermata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ScreenshotRequest) GetCluster() string {
@@ -4764,7 +4849,7 @@ type ScreenshotReply struct {
 
 func (x *ScreenshotReply) Reset() {
 	*x = ScreenshotReply{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4776,7 +4861,7 @@ func (x *ScreenshotReply) String() string {
 func (*ScreenshotReply) ProtoMessage() {}
 
 func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4789,7 +4874,7 @@ func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotReply.ProtoReflect.Descriptor instead.
 func (*ScreenshotReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ScreenshotReply) GetPng() []byte {
@@ -4817,7 +4902,7 @@ type AttachRequest struct {
 
 func (x *AttachRequest) Reset() {
 	*x = AttachRequest{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4829,7 +4914,7 @@ func (x *AttachRequest) String() string {
 func (*AttachRequest) ProtoMessage() {}
 
 func (x *AttachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4842,7 +4927,7 @@ func (x *AttachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachRequest.ProtoReflect.Descriptor instead.
 func (*AttachRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AttachRequest) GetTarget() *AttachTarget {
@@ -4888,7 +4973,7 @@ type AttachTarget struct {
 
 func (x *AttachTarget) Reset() {
 	*x = AttachTarget{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4900,7 +4985,7 @@ func (x *AttachTarget) String() string {
 func (*AttachTarget) ProtoMessage() {}
 
 func (x *AttachTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4913,7 +4998,7 @@ func (x *AttachTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachTarget.ProtoReflect.Descriptor instead.
 func (*AttachTarget) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *AttachTarget) GetCluster() string {
@@ -4972,7 +5057,7 @@ type AttachReply struct {
 
 func (x *AttachReply) Reset() {
 	*x = AttachReply{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4984,7 +5069,7 @@ func (x *AttachReply) String() string {
 func (*AttachReply) ProtoMessage() {}
 
 func (x *AttachReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4997,7 +5082,7 @@ func (x *AttachReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachReply.ProtoReflect.Descriptor instead.
 func (*AttachReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *AttachReply) GetKeys() []byte {
@@ -5067,7 +5152,7 @@ type Fault struct {
 
 func (x *Fault) Reset() {
 	*x = Fault{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5079,7 +5164,7 @@ func (x *Fault) String() string {
 func (*Fault) ProtoMessage() {}
 
 func (x *Fault) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5092,7 +5177,7 @@ func (x *Fault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fault.ProtoReflect.Descriptor instead.
 func (*Fault) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Fault) GetKind() string {
@@ -5295,7 +5380,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5307,7 +5392,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5320,7 +5405,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Link) GetFrom() string {
@@ -5362,7 +5447,7 @@ type Injection struct {
 
 func (x *Injection) Reset() {
 	*x = Injection{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5374,7 +5459,7 @@ func (x *Injection) String() string {
 func (*Injection) ProtoMessage() {}
 
 func (x *Injection) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5387,7 +5472,7 @@ func (x *Injection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Injection.ProtoReflect.Descriptor instead.
 func (*Injection) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Injection) GetId() string {
@@ -5508,7 +5593,7 @@ type DiskWrite struct {
 
 func (x *DiskWrite) Reset() {
 	*x = DiskWrite{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5520,7 +5605,7 @@ func (x *DiskWrite) String() string {
 func (*DiskWrite) ProtoMessage() {}
 
 func (x *DiskWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5533,7 +5618,7 @@ func (x *DiskWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskWrite.ProtoReflect.Descriptor instead.
 func (*DiskWrite) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DiskWrite) GetGuest() string {
@@ -5576,7 +5661,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5588,7 +5673,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5601,7 +5686,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *InjectRequest) GetCluster() string {
@@ -5641,7 +5726,7 @@ type ListInjectionsRequest struct {
 
 func (x *ListInjectionsRequest) Reset() {
 	*x = ListInjectionsRequest{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5653,7 +5738,7 @@ func (x *ListInjectionsRequest) String() string {
 func (*ListInjectionsRequest) ProtoMessage() {}
 
 func (x *ListInjectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5666,7 +5751,7 @@ func (x *ListInjectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInjectionsRequest.ProtoReflect.Descriptor instead.
 func (*ListInjectionsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListInjectionsRequest) GetCluster() string {
@@ -5686,7 +5771,7 @@ type ClearInjectionsRequest struct {
 
 func (x *ClearInjectionsRequest) Reset() {
 	*x = ClearInjectionsRequest{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5698,7 +5783,7 @@ func (x *ClearInjectionsRequest) String() string {
 func (*ClearInjectionsRequest) ProtoMessage() {}
 
 func (x *ClearInjectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5711,7 +5796,7 @@ func (x *ClearInjectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearInjectionsRequest.ProtoReflect.Descriptor instead.
 func (*ClearInjectionsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ClearInjectionsRequest) GetCluster() string {
@@ -5738,7 +5823,7 @@ type Injections struct {
 
 func (x *Injections) Reset() {
 	*x = Injections{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5750,7 +5835,7 @@ func (x *Injections) String() string {
 func (*Injections) ProtoMessage() {}
 
 func (x *Injections) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5763,7 +5848,7 @@ func (x *Injections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Injections.ProtoReflect.Descriptor instead.
 func (*Injections) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Injections) GetInjections() []*Injection {
@@ -5791,7 +5876,7 @@ type TraceRequest struct {
 
 func (x *TraceRequest) Reset() {
 	*x = TraceRequest{}
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5803,7 +5888,7 @@ func (x *TraceRequest) String() string {
 func (*TraceRequest) ProtoMessage() {}
 
 func (x *TraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5816,7 +5901,7 @@ func (x *TraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
 func (*TraceRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{80}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *TraceRequest) GetCluster() string {
@@ -5851,7 +5936,7 @@ type TraceChunk struct {
 
 func (x *TraceChunk) Reset() {
 	*x = TraceChunk{}
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5863,7 +5948,7 @@ func (x *TraceChunk) String() string {
 func (*TraceChunk) ProtoMessage() {}
 
 func (x *TraceChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5876,7 +5961,7 @@ func (x *TraceChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceChunk.ProtoReflect.Descriptor instead.
 func (*TraceChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{81}
+	return file_fermata_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *TraceChunk) GetFrames() []*TracedFrame {
@@ -5917,7 +6002,7 @@ type TracedFrame struct {
 
 func (x *TracedFrame) Reset() {
 	*x = TracedFrame{}
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5929,7 +6014,7 @@ func (x *TracedFrame) String() string {
 func (*TracedFrame) ProtoMessage() {}
 
 func (x *TracedFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5942,7 +6027,7 @@ func (x *TracedFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedFrame.ProtoReflect.Descriptor instead.
 func (*TracedFrame) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{82}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *TracedFrame) GetUnixNs() int64 {
@@ -6026,7 +6111,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6038,7 +6123,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6051,7 +6136,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{83}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Event) GetStep() string {
@@ -6207,7 +6292,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6219,7 +6304,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6232,7 +6317,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{84}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Cluster) GetName() string {
@@ -6373,7 +6458,7 @@ type GuestStatus struct {
 
 func (x *GuestStatus) Reset() {
 	*x = GuestStatus{}
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6385,7 +6470,7 @@ func (x *GuestStatus) String() string {
 func (*GuestStatus) ProtoMessage() {}
 
 func (x *GuestStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6398,7 +6483,7 @@ func (x *GuestStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestStatus.ProtoReflect.Descriptor instead.
 func (*GuestStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{85}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *GuestStatus) GetName() string {
@@ -6539,7 +6624,7 @@ type GuestResets struct {
 
 func (x *GuestResets) Reset() {
 	*x = GuestResets{}
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6551,7 +6636,7 @@ func (x *GuestResets) String() string {
 func (*GuestResets) ProtoMessage() {}
 
 func (x *GuestResets) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6564,7 +6649,7 @@ func (x *GuestResets) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestResets.ProtoReflect.Descriptor instead.
 func (*GuestResets) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{86}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *GuestResets) GetCount() uint64 {
@@ -6610,7 +6695,7 @@ type NICStatus struct {
 
 func (x *NICStatus) Reset() {
 	*x = NICStatus{}
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6622,7 +6707,7 @@ func (x *NICStatus) String() string {
 func (*NICStatus) ProtoMessage() {}
 
 func (x *NICStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6635,7 +6720,7 @@ func (x *NICStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICStatus.ProtoReflect.Descriptor instead.
 func (*NICStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{87}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *NICStatus) GetName() string {
@@ -6791,7 +6876,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6803,7 +6888,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6816,7 +6901,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{88}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -7123,7 +7208,7 @@ type GuestReport struct {
 
 func (x *GuestReport) Reset() {
 	*x = GuestReport{}
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7135,7 +7220,7 @@ func (x *GuestReport) String() string {
 func (*GuestReport) ProtoMessage() {}
 
 func (x *GuestReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7148,7 +7233,7 @@ func (x *GuestReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReport.ProtoReflect.Descriptor instead.
 func (*GuestReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{89}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *GuestReport) GetName() string {
@@ -7481,7 +7566,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7493,7 +7578,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7506,7 +7591,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{90}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *DiskReport) GetName() string {
@@ -7580,7 +7665,7 @@ type RestartReport struct {
 
 func (x *RestartReport) Reset() {
 	*x = RestartReport{}
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7592,7 +7677,7 @@ func (x *RestartReport) String() string {
 func (*RestartReport) ProtoMessage() {}
 
 func (x *RestartReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7605,7 +7690,7 @@ func (x *RestartReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartReport.ProtoReflect.Descriptor instead.
 func (*RestartReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{91}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *RestartReport) GetCheckpointId() string {
@@ -7740,7 +7825,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7752,7 +7837,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7765,7 +7850,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{92}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Assignment) GetGuest() string {
@@ -7819,7 +7904,7 @@ type VerifyReport struct {
 
 func (x *VerifyReport) Reset() {
 	*x = VerifyReport{}
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7831,7 +7916,7 @@ func (x *VerifyReport) String() string {
 func (*VerifyReport) ProtoMessage() {}
 
 func (x *VerifyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7844,7 +7929,7 @@ func (x *VerifyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyReport.ProtoReflect.Descriptor instead.
 func (*VerifyReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{93}
+	return file_fermata_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *VerifyReport) GetCheckpointId() string {
@@ -7900,7 +7985,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7912,7 +7997,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7925,7 +8010,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Damage) GetObject() string {
@@ -7990,7 +8075,7 @@ type NodeInfo struct {
 
 func (x *NodeInfo) Reset() {
 	*x = NodeInfo{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8002,7 +8087,7 @@ func (x *NodeInfo) String() string {
 func (*NodeInfo) ProtoMessage() {}
 
 func (x *NodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8015,7 +8100,7 @@ func (x *NodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInfo.ProtoReflect.Descriptor instead.
 func (*NodeInfo) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *NodeInfo) GetName() string {
@@ -8248,7 +8333,7 @@ type QEMUSupport struct {
 
 func (x *QEMUSupport) Reset() {
 	*x = QEMUSupport{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8260,7 +8345,7 @@ func (x *QEMUSupport) String() string {
 func (*QEMUSupport) ProtoMessage() {}
 
 func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8273,7 +8358,7 @@ func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QEMUSupport.ProtoReflect.Descriptor instead.
 func (*QEMUSupport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *QEMUSupport) GetMachineTypes() []string {
@@ -8318,7 +8403,7 @@ type Processor struct {
 
 func (x *Processor) Reset() {
 	*x = Processor{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8330,7 +8415,7 @@ func (x *Processor) String() string {
 func (*Processor) ProtoMessage() {}
 
 func (x *Processor) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8343,7 +8428,7 @@ func (x *Processor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Processor.ProtoReflect.Descriptor instead.
 func (*Processor) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Processor) GetAccel() string {
@@ -8393,7 +8478,7 @@ type ProcessorModel struct {
 
 func (x *ProcessorModel) Reset() {
 	*x = ProcessorModel{}
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8405,7 +8490,7 @@ func (x *ProcessorModel) String() string {
 func (*ProcessorModel) ProtoMessage() {}
 
 func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8418,7 +8503,7 @@ func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessorModel.ProtoReflect.Descriptor instead.
 func (*ProcessorModel) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{98}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ProcessorModel) GetName() string {
@@ -8455,7 +8540,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8467,7 +8552,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8480,7 +8565,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{99}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -8527,7 +8612,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8539,7 +8624,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8552,7 +8637,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{100}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Gateway) GetNetwork() string {
@@ -8616,7 +8701,7 @@ type GatewayHost struct {
 
 func (x *GatewayHost) Reset() {
 	*x = GatewayHost{}
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8628,7 +8713,7 @@ func (x *GatewayHost) String() string {
 func (*GatewayHost) ProtoMessage() {}
 
 func (x *GatewayHost) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8641,7 +8726,7 @@ func (x *GatewayHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHost.ProtoReflect.Descriptor instead.
 func (*GatewayHost) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{101}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *GatewayHost) GetGuest() string {
@@ -8677,7 +8762,7 @@ type GatewayForward struct {
 
 func (x *GatewayForward) Reset() {
 	*x = GatewayForward{}
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8689,7 +8774,7 @@ func (x *GatewayForward) String() string {
 func (*GatewayForward) ProtoMessage() {}
 
 func (x *GatewayForward) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8702,7 +8787,7 @@ func (x *GatewayForward) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayForward.ProtoReflect.Descriptor instead.
 func (*GatewayForward) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{102}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *GatewayForward) GetGuest() string {
@@ -8742,7 +8827,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8754,7 +8839,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8767,7 +8852,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{103}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -8836,7 +8921,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8848,7 +8933,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8861,7 +8946,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{104}
+	return file_fermata_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *LeaveRequest) GetNode() string {
@@ -8887,7 +8972,7 @@ type ReturnRequest struct {
 
 func (x *ReturnRequest) Reset() {
 	*x = ReturnRequest{}
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8899,7 +8984,7 @@ func (x *ReturnRequest) String() string {
 func (*ReturnRequest) ProtoMessage() {}
 
 func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8912,7 +8997,7 @@ func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnRequest.ProtoReflect.Descriptor instead.
 func (*ReturnRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{105}
+	return file_fermata_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ReturnRequest) GetNode() string {
@@ -8931,7 +9016,7 @@ type ReturnReply struct {
 
 func (x *ReturnReply) Reset() {
 	*x = ReturnReply{}
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8943,7 +9028,7 @@ func (x *ReturnReply) String() string {
 func (*ReturnReply) ProtoMessage() {}
 
 func (x *ReturnReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8956,7 +9041,7 @@ func (x *ReturnReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnReply.ProtoReflect.Descriptor instead.
 func (*ReturnReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{106}
+	return file_fermata_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ReturnReply) GetCordon() string {
@@ -8979,7 +9064,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8991,7 +9076,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9004,7 +9089,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{107}
+	return file_fermata_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -9045,7 +9130,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9057,7 +9142,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9070,7 +9155,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{108}
+	return file_fermata_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -9121,7 +9206,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9133,7 +9218,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9146,7 +9231,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{109}
+	return file_fermata_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -9184,7 +9269,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9196,7 +9281,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9209,7 +9294,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{110}
+	return file_fermata_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -9235,7 +9320,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9247,7 +9332,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9260,7 +9345,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{111}
+	return file_fermata_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *DescribeRequest) GetRoundOf() string {
@@ -9289,7 +9374,7 @@ type BeginFaultRequest struct {
 
 func (x *BeginFaultRequest) Reset() {
 	*x = BeginFaultRequest{}
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9301,7 +9386,7 @@ func (x *BeginFaultRequest) String() string {
 func (*BeginFaultRequest) ProtoMessage() {}
 
 func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9314,7 +9399,7 @@ func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginFaultRequest.ProtoReflect.Descriptor instead.
 func (*BeginFaultRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{112}
+	return file_fermata_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *BeginFaultRequest) GetFence() *Fence {
@@ -9392,7 +9477,7 @@ type GuestCard struct {
 
 func (x *GuestCard) Reset() {
 	*x = GuestCard{}
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9404,7 +9489,7 @@ func (x *GuestCard) String() string {
 func (*GuestCard) ProtoMessage() {}
 
 func (x *GuestCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9417,7 +9502,7 @@ func (x *GuestCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestCard.ProtoReflect.Descriptor instead.
 func (*GuestCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{113}
+	return file_fermata_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *GuestCard) GetGuest() string {
@@ -9461,7 +9546,7 @@ type FaultState struct {
 
 func (x *FaultState) Reset() {
 	*x = FaultState{}
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9473,7 +9558,7 @@ func (x *FaultState) String() string {
 func (*FaultState) ProtoMessage() {}
 
 func (x *FaultState) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9486,7 +9571,7 @@ func (x *FaultState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FaultState.ProtoReflect.Descriptor instead.
 func (*FaultState) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{114}
+	return file_fermata_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *FaultState) GetId() string {
@@ -9570,7 +9655,7 @@ type ReadFaultsRequest struct {
 
 func (x *ReadFaultsRequest) Reset() {
 	*x = ReadFaultsRequest{}
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9582,7 +9667,7 @@ func (x *ReadFaultsRequest) String() string {
 func (*ReadFaultsRequest) ProtoMessage() {}
 
 func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9595,7 +9680,7 @@ func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFaultsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{115}
+	return file_fermata_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ReadFaultsRequest) GetFence() *Fence {
@@ -9628,7 +9713,7 @@ type ReadFaultsReply struct {
 
 func (x *ReadFaultsReply) Reset() {
 	*x = ReadFaultsReply{}
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9640,7 +9725,7 @@ func (x *ReadFaultsReply) String() string {
 func (*ReadFaultsReply) ProtoMessage() {}
 
 func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9653,7 +9738,7 @@ func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsReply.ProtoReflect.Descriptor instead.
 func (*ReadFaultsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{116}
+	return file_fermata_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ReadFaultsReply) GetFaults() []*FaultState {
@@ -9703,7 +9788,7 @@ type GuestSpec struct {
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9715,7 +9800,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9728,7 +9813,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{117}
+	return file_fermata_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -9933,7 +10018,7 @@ type CloudInit struct {
 
 func (x *CloudInit) Reset() {
 	*x = CloudInit{}
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9945,7 +10030,7 @@ func (x *CloudInit) String() string {
 func (*CloudInit) ProtoMessage() {}
 
 func (x *CloudInit) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9958,7 +10043,7 @@ func (x *CloudInit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloudInit.ProtoReflect.Descriptor instead.
 func (*CloudInit) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{118}
+	return file_fermata_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *CloudInit) GetUser() string {
@@ -10002,7 +10087,7 @@ type Topology struct {
 
 func (x *Topology) Reset() {
 	*x = Topology{}
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10014,7 +10099,7 @@ func (x *Topology) String() string {
 func (*Topology) ProtoMessage() {}
 
 func (x *Topology) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10027,7 +10112,7 @@ func (x *Topology) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topology.ProtoReflect.Descriptor instead.
 func (*Topology) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{119}
+	return file_fermata_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *Topology) GetSockets() uint32 {
@@ -10070,7 +10155,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10082,7 +10167,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10095,7 +10180,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{120}
+	return file_fermata_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *User) GetUid() uint32 {
@@ -10133,7 +10218,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10145,7 +10230,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10158,7 +10243,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{121}
+	return file_fermata_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -10207,7 +10292,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10219,7 +10304,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10232,7 +10317,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{122}
+	return file_fermata_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -10284,7 +10369,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10296,7 +10381,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10309,7 +10394,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{123}
+	return file_fermata_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -10418,7 +10503,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10430,7 +10515,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10443,7 +10528,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{124}
+	return file_fermata_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *NICSpec) GetName() string {
@@ -10495,7 +10580,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10507,7 +10592,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10520,7 +10605,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{125}
+	return file_fermata_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *Peer) GetNode() string {
@@ -10555,7 +10640,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10567,7 +10652,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10580,7 +10665,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{126}
+	return file_fermata_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -10627,7 +10712,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10639,7 +10724,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10652,7 +10737,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{127}
+	return file_fermata_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -10782,7 +10867,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10794,7 +10879,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10807,7 +10892,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{128}
+	return file_fermata_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -10842,7 +10927,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10854,7 +10939,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10867,7 +10952,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{129}
+	return file_fermata_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -10911,7 +10996,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10923,7 +11008,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10936,7 +11021,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{130}
+	return file_fermata_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -11022,7 +11107,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11034,7 +11119,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11047,7 +11132,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{131}
+	return file_fermata_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -11081,7 +11166,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11093,7 +11178,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11106,7 +11191,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{132}
+	return file_fermata_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -11132,7 +11217,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11144,7 +11229,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11157,7 +11242,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{133}
+	return file_fermata_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -11177,7 +11262,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11189,7 +11274,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11202,7 +11287,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{134}
+	return file_fermata_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -11228,7 +11313,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11240,7 +11325,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11253,7 +11338,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{135}
+	return file_fermata_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -11273,7 +11358,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11285,7 +11370,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11298,7 +11383,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{136}
+	return file_fermata_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -11323,7 +11408,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11335,7 +11420,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11348,7 +11433,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{137}
+	return file_fermata_proto_rawDescGZIP(), []int{138}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -11363,7 +11448,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11375,7 +11460,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11388,7 +11473,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{138}
+	return file_fermata_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -11440,7 +11525,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11452,7 +11537,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11465,7 +11550,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{139}
+	return file_fermata_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -11584,7 +11669,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11596,7 +11681,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11609,7 +11694,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{140}
+	return file_fermata_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *PrepareRoundReply) GetPreparing() bool {
@@ -11646,7 +11731,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11658,7 +11743,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11671,7 +11756,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{141}
+	return file_fermata_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -11703,7 +11788,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11715,7 +11800,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11728,7 +11813,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{142}
+	return file_fermata_proto_rawDescGZIP(), []int{143}
 }
 
 type PersistRoundRequest struct {
@@ -11740,7 +11825,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11752,7 +11837,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11765,7 +11850,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{143}
+	return file_fermata_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -11786,7 +11871,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11798,7 +11883,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11811,7 +11896,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{144}
+	return file_fermata_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -11853,7 +11938,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11865,7 +11950,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11878,7 +11963,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{145}
+	return file_fermata_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -11968,7 +12053,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11980,7 +12065,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11993,7 +12078,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{146}
+	return file_fermata_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -12073,7 +12158,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12085,7 +12170,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12098,7 +12183,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{147}
+	return file_fermata_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -12151,7 +12236,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12163,7 +12248,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12176,7 +12261,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{148}
+	return file_fermata_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -12231,7 +12316,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12243,7 +12328,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12256,7 +12341,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{149}
+	return file_fermata_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -12281,7 +12366,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12293,7 +12378,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12306,7 +12391,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{150}
+	return file_fermata_proto_rawDescGZIP(), []int{151}
 }
 
 type StayRoundRequest struct {
@@ -12319,7 +12404,7 @@ type StayRoundRequest struct {
 
 func (x *StayRoundRequest) Reset() {
 	*x = StayRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[151]
+	mi := &file_fermata_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12331,7 +12416,7 @@ func (x *StayRoundRequest) String() string {
 func (*StayRoundRequest) ProtoMessage() {}
 
 func (x *StayRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[151]
+	mi := &file_fermata_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12344,7 +12429,7 @@ func (x *StayRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StayRoundRequest.ProtoReflect.Descriptor instead.
 func (*StayRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{151}
+	return file_fermata_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *StayRoundRequest) GetRound() *Round {
@@ -12372,7 +12457,7 @@ type StayRoundReply struct {
 
 func (x *StayRoundReply) Reset() {
 	*x = StayRoundReply{}
-	mi := &file_fermata_proto_msgTypes[152]
+	mi := &file_fermata_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12384,7 +12469,7 @@ func (x *StayRoundReply) String() string {
 func (*StayRoundReply) ProtoMessage() {}
 
 func (x *StayRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[152]
+	mi := &file_fermata_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12397,7 +12482,7 @@ func (x *StayRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StayRoundReply.ProtoReflect.Descriptor instead.
 func (*StayRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{152}
+	return file_fermata_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *StayRoundReply) GetPaused() bool {
@@ -12423,7 +12508,7 @@ type DrainCheckpointRequest struct {
 
 func (x *DrainCheckpointRequest) Reset() {
 	*x = DrainCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[153]
+	mi := &file_fermata_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12435,7 +12520,7 @@ func (x *DrainCheckpointRequest) String() string {
 func (*DrainCheckpointRequest) ProtoMessage() {}
 
 func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[153]
+	mi := &file_fermata_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12448,7 +12533,7 @@ func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DrainCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{153}
+	return file_fermata_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *DrainCheckpointRequest) GetCluster() string {
@@ -12476,7 +12561,7 @@ type TierStatus struct {
 
 func (x *TierStatus) Reset() {
 	*x = TierStatus{}
-	mi := &file_fermata_proto_msgTypes[154]
+	mi := &file_fermata_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12488,7 +12573,7 @@ func (x *TierStatus) String() string {
 func (*TierStatus) ProtoMessage() {}
 
 func (x *TierStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[154]
+	mi := &file_fermata_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12501,7 +12586,7 @@ func (x *TierStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStatus.ProtoReflect.Descriptor instead.
 func (*TierStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{154}
+	return file_fermata_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *TierStatus) GetNewestId() string {
@@ -12582,7 +12667,7 @@ type NodeTier struct {
 
 func (x *NodeTier) Reset() {
 	*x = NodeTier{}
-	mi := &file_fermata_proto_msgTypes[155]
+	mi := &file_fermata_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12594,7 +12679,7 @@ func (x *NodeTier) String() string {
 func (*NodeTier) ProtoMessage() {}
 
 func (x *NodeTier) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[155]
+	mi := &file_fermata_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12607,7 +12692,7 @@ func (x *NodeTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTier.ProtoReflect.Descriptor instead.
 func (*NodeTier) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{155}
+	return file_fermata_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *NodeTier) GetDir() string {
@@ -12664,7 +12749,7 @@ type TierKeep struct {
 
 func (x *TierKeep) Reset() {
 	*x = TierKeep{}
-	mi := &file_fermata_proto_msgTypes[156]
+	mi := &file_fermata_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12676,7 +12761,7 @@ func (x *TierKeep) String() string {
 func (*TierKeep) ProtoMessage() {}
 
 func (x *TierKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[156]
+	mi := &file_fermata_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12689,7 +12774,7 @@ func (x *TierKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierKeep.ProtoReflect.Descriptor instead.
 func (*TierKeep) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{156}
+	return file_fermata_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *TierKeep) GetCluster() string {
@@ -12727,7 +12812,7 @@ type TransientRound struct {
 
 func (x *TransientRound) Reset() {
 	*x = TransientRound{}
-	mi := &file_fermata_proto_msgTypes[157]
+	mi := &file_fermata_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12739,7 +12824,7 @@ func (x *TransientRound) String() string {
 func (*TransientRound) ProtoMessage() {}
 
 func (x *TransientRound) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[157]
+	mi := &file_fermata_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12752,7 +12837,7 @@ func (x *TransientRound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientRound.ProtoReflect.Descriptor instead.
 func (*TransientRound) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{157}
+	return file_fermata_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *TransientRound) GetBegunUnixNs() int64 {
@@ -12802,7 +12887,7 @@ type TransientID struct {
 
 func (x *TransientID) Reset() {
 	*x = TransientID{}
-	mi := &file_fermata_proto_msgTypes[158]
+	mi := &file_fermata_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12814,7 +12899,7 @@ func (x *TransientID) String() string {
 func (*TransientID) ProtoMessage() {}
 
 func (x *TransientID) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[158]
+	mi := &file_fermata_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12827,7 +12912,7 @@ func (x *TransientID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientID.ProtoReflect.Descriptor instead.
 func (*TransientID) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{158}
+	return file_fermata_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *TransientID) GetCluster() string {
@@ -12861,7 +12946,7 @@ type TierHolder struct {
 
 func (x *TierHolder) Reset() {
 	*x = TierHolder{}
-	mi := &file_fermata_proto_msgTypes[159]
+	mi := &file_fermata_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12873,7 +12958,7 @@ func (x *TierHolder) String() string {
 func (*TierHolder) ProtoMessage() {}
 
 func (x *TierHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[159]
+	mi := &file_fermata_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12886,7 +12971,7 @@ func (x *TierHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierHolder.ProtoReflect.Descriptor instead.
 func (*TierHolder) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{159}
+	return file_fermata_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *TierHolder) GetNode() string {
@@ -12916,7 +13001,7 @@ type TierPart struct {
 
 func (x *TierPart) Reset() {
 	*x = TierPart{}
-	mi := &file_fermata_proto_msgTypes[160]
+	mi := &file_fermata_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12928,7 +13013,7 @@ func (x *TierPart) String() string {
 func (*TierPart) ProtoMessage() {}
 
 func (x *TierPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[160]
+	mi := &file_fermata_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12941,7 +13026,7 @@ func (x *TierPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPart.ProtoReflect.Descriptor instead.
 func (*TierPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{160}
+	return file_fermata_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *TierPart) GetId() *TransientID {
@@ -12983,7 +13068,7 @@ type TierPack struct {
 
 func (x *TierPack) Reset() {
 	*x = TierPack{}
-	mi := &file_fermata_proto_msgTypes[161]
+	mi := &file_fermata_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12995,7 +13080,7 @@ func (x *TierPack) String() string {
 func (*TierPack) ProtoMessage() {}
 
 func (x *TierPack) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[161]
+	mi := &file_fermata_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13008,7 +13093,7 @@ func (x *TierPack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPack.ProtoReflect.Descriptor instead.
 func (*TierPack) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{161}
+	return file_fermata_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *TierPack) GetId() []byte {
@@ -13041,7 +13126,7 @@ type ListPartsReply struct {
 
 func (x *ListPartsReply) Reset() {
 	*x = ListPartsReply{}
-	mi := &file_fermata_proto_msgTypes[162]
+	mi := &file_fermata_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13053,7 +13138,7 @@ func (x *ListPartsReply) String() string {
 func (*ListPartsReply) ProtoMessage() {}
 
 func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[162]
+	mi := &file_fermata_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13066,7 +13151,7 @@ func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPartsReply.ProtoReflect.Descriptor instead.
 func (*ListPartsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{162}
+	return file_fermata_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *ListPartsReply) GetParts() []*ListedPart {
@@ -13086,7 +13171,7 @@ type ListedPart struct {
 
 func (x *ListedPart) Reset() {
 	*x = ListedPart{}
-	mi := &file_fermata_proto_msgTypes[163]
+	mi := &file_fermata_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13098,7 +13183,7 @@ func (x *ListedPart) String() string {
 func (*ListedPart) ProtoMessage() {}
 
 func (x *ListedPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[163]
+	mi := &file_fermata_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13111,7 +13196,7 @@ func (x *ListedPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedPart.ProtoReflect.Descriptor instead.
 func (*ListedPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{163}
+	return file_fermata_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *ListedPart) GetPart() *TierPart {
@@ -13139,7 +13224,7 @@ type HeldPart struct {
 
 func (x *HeldPart) Reset() {
 	*x = HeldPart{}
-	mi := &file_fermata_proto_msgTypes[164]
+	mi := &file_fermata_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13151,7 +13236,7 @@ func (x *HeldPart) String() string {
 func (*HeldPart) ProtoMessage() {}
 
 func (x *HeldPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[164]
+	mi := &file_fermata_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13164,7 +13249,7 @@ func (x *HeldPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldPart.ProtoReflect.Descriptor instead.
 func (*HeldPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{164}
+	return file_fermata_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *HeldPart) GetPart() *TierPart {
@@ -13190,7 +13275,7 @@ type StagePartsRequest struct {
 
 func (x *StagePartsRequest) Reset() {
 	*x = StagePartsRequest{}
-	mi := &file_fermata_proto_msgTypes[165]
+	mi := &file_fermata_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13202,7 +13287,7 @@ func (x *StagePartsRequest) String() string {
 func (*StagePartsRequest) ProtoMessage() {}
 
 func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[165]
+	mi := &file_fermata_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13215,7 +13300,7 @@ func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StagePartsRequest.ProtoReflect.Descriptor instead.
 func (*StagePartsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{165}
+	return file_fermata_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *StagePartsRequest) GetParts() []*HeldPart {
@@ -13235,7 +13320,7 @@ type DrainPartRequest struct {
 
 func (x *DrainPartRequest) Reset() {
 	*x = DrainPartRequest{}
-	mi := &file_fermata_proto_msgTypes[166]
+	mi := &file_fermata_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13247,7 +13332,7 @@ func (x *DrainPartRequest) String() string {
 func (*DrainPartRequest) ProtoMessage() {}
 
 func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[166]
+	mi := &file_fermata_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13260,7 +13345,7 @@ func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainPartRequest.ProtoReflect.Descriptor instead.
 func (*DrainPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{166}
+	return file_fermata_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *DrainPartRequest) GetPart() *HeldPart {
@@ -13285,7 +13370,7 @@ type TrimTierReply struct {
 
 func (x *TrimTierReply) Reset() {
 	*x = TrimTierReply{}
-	mi := &file_fermata_proto_msgTypes[167]
+	mi := &file_fermata_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13297,7 +13382,7 @@ func (x *TrimTierReply) String() string {
 func (*TrimTierReply) ProtoMessage() {}
 
 func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[167]
+	mi := &file_fermata_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13310,7 +13395,7 @@ func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimTierReply.ProtoReflect.Descriptor instead.
 func (*TrimTierReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{167}
+	return file_fermata_proto_rawDescGZIP(), []int{168}
 }
 
 type KeepPartRequest struct {
@@ -13324,7 +13409,7 @@ type KeepPartRequest struct {
 
 func (x *KeepPartRequest) Reset() {
 	*x = KeepPartRequest{}
-	mi := &file_fermata_proto_msgTypes[168]
+	mi := &file_fermata_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13336,7 +13421,7 @@ func (x *KeepPartRequest) String() string {
 func (*KeepPartRequest) ProtoMessage() {}
 
 func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[168]
+	mi := &file_fermata_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13349,7 +13434,7 @@ func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartRequest.ProtoReflect.Descriptor instead.
 func (*KeepPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{168}
+	return file_fermata_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *KeepPartRequest) GetPart() *TierPart {
@@ -13384,7 +13469,7 @@ type KeepPartReply struct {
 
 func (x *KeepPartReply) Reset() {
 	*x = KeepPartReply{}
-	mi := &file_fermata_proto_msgTypes[169]
+	mi := &file_fermata_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13396,7 +13481,7 @@ func (x *KeepPartReply) String() string {
 func (*KeepPartReply) ProtoMessage() {}
 
 func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[169]
+	mi := &file_fermata_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13409,7 +13494,7 @@ func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartReply.ProtoReflect.Descriptor instead.
 func (*KeepPartReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{169}
+	return file_fermata_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *KeepPartReply) GetMissing() [][]byte {
@@ -13436,7 +13521,7 @@ type PackChunk struct {
 
 func (x *PackChunk) Reset() {
 	*x = PackChunk{}
-	mi := &file_fermata_proto_msgTypes[170]
+	mi := &file_fermata_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13448,7 +13533,7 @@ func (x *PackChunk) String() string {
 func (*PackChunk) ProtoMessage() {}
 
 func (x *PackChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[170]
+	mi := &file_fermata_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13461,7 +13546,7 @@ func (x *PackChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackChunk.ProtoReflect.Descriptor instead.
 func (*PackChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{170}
+	return file_fermata_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *PackChunk) GetPack() []byte {
@@ -13488,7 +13573,7 @@ type LookAheadRequest struct {
 
 func (x *LookAheadRequest) Reset() {
 	*x = LookAheadRequest{}
-	mi := &file_fermata_proto_msgTypes[171]
+	mi := &file_fermata_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13500,7 +13585,7 @@ func (x *LookAheadRequest) String() string {
 func (*LookAheadRequest) ProtoMessage() {}
 
 func (x *LookAheadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[171]
+	mi := &file_fermata_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13513,7 +13598,7 @@ func (x *LookAheadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookAheadRequest.ProtoReflect.Descriptor instead.
 func (*LookAheadRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{171}
+	return file_fermata_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *LookAheadRequest) GetCluster() string {
@@ -13541,7 +13626,7 @@ type StoreAheadRequest struct {
 
 func (x *StoreAheadRequest) Reset() {
 	*x = StoreAheadRequest{}
-	mi := &file_fermata_proto_msgTypes[172]
+	mi := &file_fermata_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13553,7 +13638,7 @@ func (x *StoreAheadRequest) String() string {
 func (*StoreAheadRequest) ProtoMessage() {}
 
 func (x *StoreAheadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[172]
+	mi := &file_fermata_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13566,7 +13651,7 @@ func (x *StoreAheadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreAheadRequest.ProtoReflect.Descriptor instead.
 func (*StoreAheadRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{172}
+	return file_fermata_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *StoreAheadRequest) GetCluster() string {
@@ -13599,7 +13684,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_fermata_proto_msgTypes[173]
+	mi := &file_fermata_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13611,7 +13696,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[173]
+	mi := &file_fermata_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13624,7 +13709,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{173}
+	return file_fermata_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *Backlog) GetBytes() uint64 {
@@ -13641,14 +13726,16 @@ const file_fermata_proto_rawDesc = "" +
 	"\rfermata.proto\x12\n" +
 	"fermata.v1\"\x12\n" +
 	"\x10HoldBenchRequest\"\x10\n" +
-	"\x0eHoldBenchReply\"C\n" +
+	"\x0eHoldBenchReply\"_\n" +
 	"\x15MeasureStorageRequest\x12\x14\n" +
 	"\x05nodes\x18\x01 \x03(\tR\x05nodes\x12\x14\n" +
-	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"E\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x1a\n" +
+	"\bmetadata\x18\x03 \x01(\bR\bmetadata\"E\n" +
 	"\x13MeasureStorageReply\x12.\n" +
-	"\x05nodes\x18\x01 \x03(\v2\x18.fermata.v1.StorageProbeR\x05nodes\"+\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x18.fermata.v1.StorageProbeR\x05nodes\"G\n" +
 	"\x13ProbeStorageRequest\x12\x14\n" +
-	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\"\xe4\x01\n" +
+	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12\x1a\n" +
+	"\bmetadata\x18\x02 \x01(\bR\bmetadata\"\x9b\x02\n" +
 	"\fStorageProbe\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\aproblem\x18\x02 \x01(\tR\aproblem\x12\x19\n" +
@@ -13658,7 +13745,12 @@ const file_fermata_proto_rawDesc = "" +
 	"size_bytes\x18\x05 \x01(\x04R\tsizeBytes\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x06 \x01(\x04R\tfreeBytes\x124\n" +
-	"\bsettings\x18\a \x01(\v2\x18.fermata.v1.NodeSettingsR\bsettings\"\x96\x02\n" +
+	"\bsettings\x18\a \x01(\v2\x18.fermata.v1.NodeSettingsR\bsettings\x125\n" +
+	"\bmetadata\x18\b \x01(\v2\x19.fermata.v1.MetadataTimesR\bmetadata\"f\n" +
+	"\rMetadataTimes\x12\x1b\n" +
+	"\tlookup_ns\x18\x01 \x01(\x04R\blookupNs\x12\x1b\n" +
+	"\tcreate_ns\x18\x02 \x01(\x04R\bcreateNs\x12\x1b\n" +
+	"\tcommit_ns\x18\x03 \x01(\x04R\bcommitNs\"\x96\x02\n" +
 	"\fNodeSettings\x12#\n" +
 	"\rcapture_bytes\x18\x01 \x01(\x04R\fcaptureBytes\x123\n" +
 	"\x16write_bytes_per_second\x18\x02 \x01(\x04R\x13writeBytesPerSecond\x12\x16\n" +
@@ -14973,7 +15065,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 185)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 186)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(MemoryLoading)(0),              // 1: fermata.v1.MemoryLoading
@@ -14991,495 +15083,497 @@ var file_fermata_proto_goTypes = []any{
 	(*MeasureStorageReply)(nil),     // 13: fermata.v1.MeasureStorageReply
 	(*ProbeStorageRequest)(nil),     // 14: fermata.v1.ProbeStorageRequest
 	(*StorageProbe)(nil),            // 15: fermata.v1.StorageProbe
-	(*NodeSettings)(nil),            // 16: fermata.v1.NodeSettings
-	(*BrowseRequest)(nil),           // 17: fermata.v1.BrowseRequest
-	(*BrowseReply)(nil),             // 18: fermata.v1.BrowseReply
-	(*Job)(nil),                     // 19: fermata.v1.Job
-	(*BeginAttemptRequest)(nil),     // 20: fermata.v1.BeginAttemptRequest
-	(*EndAttemptRequest)(nil),       // 21: fermata.v1.EndAttemptRequest
-	(*EndAttemptReply)(nil),         // 22: fermata.v1.EndAttemptReply
-	(*EndJobRequest)(nil),           // 23: fermata.v1.EndJobRequest
-	(*EndJobReply)(nil),             // 24: fermata.v1.EndJobReply
-	(*CreateClusterRequest)(nil),    // 25: fermata.v1.CreateClusterRequest
-	(*ListClustersRequest)(nil),     // 26: fermata.v1.ListClustersRequest
-	(*ListClustersReply)(nil),       // 27: fermata.v1.ListClustersReply
-	(*GetImageRequest)(nil),         // 28: fermata.v1.GetImageRequest
-	(*GetImageReply)(nil),           // 29: fermata.v1.GetImageReply
-	(*GetClusterRequest)(nil),       // 30: fermata.v1.GetClusterRequest
-	(*StartClusterRequest)(nil),     // 31: fermata.v1.StartClusterRequest
-	(*MemoryArrival)(nil),           // 32: fermata.v1.MemoryArrival
-	(*GuestLoad)(nil),               // 33: fermata.v1.GuestLoad
-	(*StepTime)(nil),                // 34: fermata.v1.StepTime
-	(*StopClusterRequest)(nil),      // 35: fermata.v1.StopClusterRequest
-	(*DeleteClusterRequest)(nil),    // 36: fermata.v1.DeleteClusterRequest
-	(*DeleteClusterReply)(nil),      // 37: fermata.v1.DeleteClusterReply
-	(*SetScheduleRequest)(nil),      // 38: fermata.v1.SetScheduleRequest
-	(*CheckpointSchedule)(nil),      // 39: fermata.v1.CheckpointSchedule
-	(*Retention)(nil),               // 40: fermata.v1.Retention
-	(*ScheduleStatus)(nil),          // 41: fermata.v1.ScheduleStatus
-	(*SetRecoveryRequest)(nil),      // 42: fermata.v1.SetRecoveryRequest
-	(*RecoveryPolicy)(nil),          // 43: fermata.v1.RecoveryPolicy
-	(*RecoveryStatus)(nil),          // 44: fermata.v1.RecoveryStatus
-	(*CheckpointRequest)(nil),       // 45: fermata.v1.CheckpointRequest
-	(*CancelCheckpointRequest)(nil), // 46: fermata.v1.CancelCheckpointRequest
-	(*CancelCheckpointReply)(nil),   // 47: fermata.v1.CancelCheckpointReply
-	(*ListCheckpointsRequest)(nil),  // 48: fermata.v1.ListCheckpointsRequest
-	(*ListCheckpointsReply)(nil),    // 49: fermata.v1.ListCheckpointsReply
-	(*GetCheckpointRequest)(nil),    // 50: fermata.v1.GetCheckpointRequest
-	(*VerifyCheckpointRequest)(nil), // 51: fermata.v1.VerifyCheckpointRequest
-	(*DeleteCheckpointRequest)(nil), // 52: fermata.v1.DeleteCheckpointRequest
-	(*DeleteCheckpointReply)(nil),   // 53: fermata.v1.DeleteCheckpointReply
-	(*RestartRequest)(nil),          // 54: fermata.v1.RestartRequest
-	(*BranchRequest)(nil),           // 55: fermata.v1.BranchRequest
-	(*ListNodesRequest)(nil),        // 56: fermata.v1.ListNodesRequest
-	(*ListNodesReply)(nil),          // 57: fermata.v1.ListNodesReply
-	(*GetNodeRequest)(nil),          // 58: fermata.v1.GetNodeRequest
-	(*CordonNodeRequest)(nil),       // 59: fermata.v1.CordonNodeRequest
-	(*DrainNodeRequest)(nil),        // 60: fermata.v1.DrainNodeRequest
-	(*DrainReport)(nil),             // 61: fermata.v1.DrainReport
-	(*DrainedCluster)(nil),          // 62: fermata.v1.DrainedCluster
-	(*ForgetNodeRequest)(nil),       // 63: fermata.v1.ForgetNodeRequest
-	(*ForgetNodeReply)(nil),         // 64: fermata.v1.ForgetNodeReply
-	(*GetRevocationsRequest)(nil),   // 65: fermata.v1.GetRevocationsRequest
-	(*RevocationList)(nil),          // 66: fermata.v1.RevocationList
-	(*ReadHistoryRequest)(nil),      // 67: fermata.v1.ReadHistoryRequest
-	(*ReadHistoryReply)(nil),        // 68: fermata.v1.ReadHistoryReply
-	(*HistoryEntry)(nil),            // 69: fermata.v1.HistoryEntry
-	(*Operation)(nil),               // 70: fermata.v1.Operation
-	(*ListOperationsRequest)(nil),   // 71: fermata.v1.ListOperationsRequest
-	(*ListOperationsReply)(nil),     // 72: fermata.v1.ListOperationsReply
-	(*GetOperationRequest)(nil),     // 73: fermata.v1.GetOperationRequest
-	(*CancelOperationRequest)(nil),  // 74: fermata.v1.CancelOperationRequest
-	(*ConsoleRequest)(nil),          // 75: fermata.v1.ConsoleRequest
-	(*ConsoleChunk)(nil),            // 76: fermata.v1.ConsoleChunk
-	(*ScreenshotRequest)(nil),       // 77: fermata.v1.ScreenshotRequest
-	(*ScreenshotReply)(nil),         // 78: fermata.v1.ScreenshotReply
-	(*AttachRequest)(nil),           // 79: fermata.v1.AttachRequest
-	(*AttachTarget)(nil),            // 80: fermata.v1.AttachTarget
-	(*AttachReply)(nil),             // 81: fermata.v1.AttachReply
-	(*Fault)(nil),                   // 82: fermata.v1.Fault
-	(*Link)(nil),                    // 83: fermata.v1.Link
-	(*Injection)(nil),               // 84: fermata.v1.Injection
-	(*DiskWrite)(nil),               // 85: fermata.v1.DiskWrite
-	(*InjectRequest)(nil),           // 86: fermata.v1.InjectRequest
-	(*ListInjectionsRequest)(nil),   // 87: fermata.v1.ListInjectionsRequest
-	(*ClearInjectionsRequest)(nil),  // 88: fermata.v1.ClearInjectionsRequest
-	(*Injections)(nil),              // 89: fermata.v1.Injections
-	(*TraceRequest)(nil),            // 90: fermata.v1.TraceRequest
-	(*TraceChunk)(nil),              // 91: fermata.v1.TraceChunk
-	(*TracedFrame)(nil),             // 92: fermata.v1.TracedFrame
-	(*Event)(nil),                   // 93: fermata.v1.Event
-	(*Cluster)(nil),                 // 94: fermata.v1.Cluster
-	(*GuestStatus)(nil),             // 95: fermata.v1.GuestStatus
-	(*GuestResets)(nil),             // 96: fermata.v1.GuestResets
-	(*NICStatus)(nil),               // 97: fermata.v1.NICStatus
-	(*Checkpoint)(nil),              // 98: fermata.v1.Checkpoint
-	(*GuestReport)(nil),             // 99: fermata.v1.GuestReport
-	(*DiskReport)(nil),              // 100: fermata.v1.DiskReport
-	(*RestartReport)(nil),           // 101: fermata.v1.RestartReport
-	(*Assignment)(nil),              // 102: fermata.v1.Assignment
-	(*VerifyReport)(nil),            // 103: fermata.v1.VerifyReport
-	(*Damage)(nil),                  // 104: fermata.v1.Damage
-	(*NodeInfo)(nil),                // 105: fermata.v1.NodeInfo
-	(*QEMUSupport)(nil),             // 106: fermata.v1.QEMUSupport
-	(*Processor)(nil),               // 107: fermata.v1.Processor
-	(*ProcessorModel)(nil),          // 108: fermata.v1.ProcessorModel
-	(*Uplink)(nil),                  // 109: fermata.v1.Uplink
-	(*Gateway)(nil),                 // 110: fermata.v1.Gateway
-	(*GatewayHost)(nil),             // 111: fermata.v1.GatewayHost
-	(*GatewayForward)(nil),          // 112: fermata.v1.GatewayForward
-	(*UplinkStatus)(nil),            // 113: fermata.v1.UplinkStatus
-	(*LeaveRequest)(nil),            // 114: fermata.v1.LeaveRequest
-	(*ReturnRequest)(nil),           // 115: fermata.v1.ReturnRequest
-	(*ReturnReply)(nil),             // 116: fermata.v1.ReturnReply
-	(*RegisterRequest)(nil),         // 117: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 118: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 119: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 120: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 121: fermata.v1.DescribeRequest
-	(*BeginFaultRequest)(nil),       // 122: fermata.v1.BeginFaultRequest
-	(*GuestCard)(nil),               // 123: fermata.v1.GuestCard
-	(*FaultState)(nil),              // 124: fermata.v1.FaultState
-	(*ReadFaultsRequest)(nil),       // 125: fermata.v1.ReadFaultsRequest
-	(*ReadFaultsReply)(nil),         // 126: fermata.v1.ReadFaultsReply
-	(*GuestSpec)(nil),               // 127: fermata.v1.GuestSpec
-	(*CloudInit)(nil),               // 128: fermata.v1.CloudInit
-	(*Topology)(nil),                // 129: fermata.v1.Topology
-	(*User)(nil),                    // 130: fermata.v1.User
-	(*GuestHooks)(nil),              // 131: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 132: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 133: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 134: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 135: fermata.v1.Peer
-	(*PeerCard)(nil),                // 136: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 137: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 138: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 139: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 140: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 141: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 142: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 143: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 144: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 145: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 146: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 147: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 148: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 149: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 150: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 151: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 152: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 153: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 154: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 155: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 156: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 157: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 158: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 159: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 160: fermata.v1.FinishRoundReply
-	(*StayRoundRequest)(nil),        // 161: fermata.v1.StayRoundRequest
-	(*StayRoundReply)(nil),          // 162: fermata.v1.StayRoundReply
-	(*DrainCheckpointRequest)(nil),  // 163: fermata.v1.DrainCheckpointRequest
-	(*TierStatus)(nil),              // 164: fermata.v1.TierStatus
-	(*NodeTier)(nil),                // 165: fermata.v1.NodeTier
-	(*TierKeep)(nil),                // 166: fermata.v1.TierKeep
-	(*TransientRound)(nil),          // 167: fermata.v1.TransientRound
-	(*TransientID)(nil),             // 168: fermata.v1.TransientID
-	(*TierHolder)(nil),              // 169: fermata.v1.TierHolder
-	(*TierPart)(nil),                // 170: fermata.v1.TierPart
-	(*TierPack)(nil),                // 171: fermata.v1.TierPack
-	(*ListPartsReply)(nil),          // 172: fermata.v1.ListPartsReply
-	(*ListedPart)(nil),              // 173: fermata.v1.ListedPart
-	(*HeldPart)(nil),                // 174: fermata.v1.HeldPart
-	(*StagePartsRequest)(nil),       // 175: fermata.v1.StagePartsRequest
-	(*DrainPartRequest)(nil),        // 176: fermata.v1.DrainPartRequest
-	(*TrimTierReply)(nil),           // 177: fermata.v1.TrimTierReply
-	(*KeepPartRequest)(nil),         // 178: fermata.v1.KeepPartRequest
-	(*KeepPartReply)(nil),           // 179: fermata.v1.KeepPartReply
-	(*PackChunk)(nil),               // 180: fermata.v1.PackChunk
-	(*LookAheadRequest)(nil),        // 181: fermata.v1.LookAheadRequest
-	(*StoreAheadRequest)(nil),       // 182: fermata.v1.StoreAheadRequest
-	(*Backlog)(nil),                 // 183: fermata.v1.Backlog
-	nil,                             // 184: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 185: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 186: fermata.v1.BranchRequest.OnEntry
-	nil,                             // 187: fermata.v1.Injection.GuestHitsEntry
-	nil,                             // 188: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 189: fermata.v1.NICStatus.RefusalsEntry
-	nil,                             // 190: fermata.v1.NodeInfo.JobMemoryBytesEntry
-	nil,                             // 191: fermata.v1.NodeInfo.JobCpusEntry
-	nil,                             // 192: fermata.v1.FaultState.GuestHitsEntry
-	nil,                             // 193: fermata.v1.TierStatus.PartnersEntry
-	nil,                             // 194: fermata.v1.NodeTier.NewestEntry
+	(*MetadataTimes)(nil),           // 16: fermata.v1.MetadataTimes
+	(*NodeSettings)(nil),            // 17: fermata.v1.NodeSettings
+	(*BrowseRequest)(nil),           // 18: fermata.v1.BrowseRequest
+	(*BrowseReply)(nil),             // 19: fermata.v1.BrowseReply
+	(*Job)(nil),                     // 20: fermata.v1.Job
+	(*BeginAttemptRequest)(nil),     // 21: fermata.v1.BeginAttemptRequest
+	(*EndAttemptRequest)(nil),       // 22: fermata.v1.EndAttemptRequest
+	(*EndAttemptReply)(nil),         // 23: fermata.v1.EndAttemptReply
+	(*EndJobRequest)(nil),           // 24: fermata.v1.EndJobRequest
+	(*EndJobReply)(nil),             // 25: fermata.v1.EndJobReply
+	(*CreateClusterRequest)(nil),    // 26: fermata.v1.CreateClusterRequest
+	(*ListClustersRequest)(nil),     // 27: fermata.v1.ListClustersRequest
+	(*ListClustersReply)(nil),       // 28: fermata.v1.ListClustersReply
+	(*GetImageRequest)(nil),         // 29: fermata.v1.GetImageRequest
+	(*GetImageReply)(nil),           // 30: fermata.v1.GetImageReply
+	(*GetClusterRequest)(nil),       // 31: fermata.v1.GetClusterRequest
+	(*StartClusterRequest)(nil),     // 32: fermata.v1.StartClusterRequest
+	(*MemoryArrival)(nil),           // 33: fermata.v1.MemoryArrival
+	(*GuestLoad)(nil),               // 34: fermata.v1.GuestLoad
+	(*StepTime)(nil),                // 35: fermata.v1.StepTime
+	(*StopClusterRequest)(nil),      // 36: fermata.v1.StopClusterRequest
+	(*DeleteClusterRequest)(nil),    // 37: fermata.v1.DeleteClusterRequest
+	(*DeleteClusterReply)(nil),      // 38: fermata.v1.DeleteClusterReply
+	(*SetScheduleRequest)(nil),      // 39: fermata.v1.SetScheduleRequest
+	(*CheckpointSchedule)(nil),      // 40: fermata.v1.CheckpointSchedule
+	(*Retention)(nil),               // 41: fermata.v1.Retention
+	(*ScheduleStatus)(nil),          // 42: fermata.v1.ScheduleStatus
+	(*SetRecoveryRequest)(nil),      // 43: fermata.v1.SetRecoveryRequest
+	(*RecoveryPolicy)(nil),          // 44: fermata.v1.RecoveryPolicy
+	(*RecoveryStatus)(nil),          // 45: fermata.v1.RecoveryStatus
+	(*CheckpointRequest)(nil),       // 46: fermata.v1.CheckpointRequest
+	(*CancelCheckpointRequest)(nil), // 47: fermata.v1.CancelCheckpointRequest
+	(*CancelCheckpointReply)(nil),   // 48: fermata.v1.CancelCheckpointReply
+	(*ListCheckpointsRequest)(nil),  // 49: fermata.v1.ListCheckpointsRequest
+	(*ListCheckpointsReply)(nil),    // 50: fermata.v1.ListCheckpointsReply
+	(*GetCheckpointRequest)(nil),    // 51: fermata.v1.GetCheckpointRequest
+	(*VerifyCheckpointRequest)(nil), // 52: fermata.v1.VerifyCheckpointRequest
+	(*DeleteCheckpointRequest)(nil), // 53: fermata.v1.DeleteCheckpointRequest
+	(*DeleteCheckpointReply)(nil),   // 54: fermata.v1.DeleteCheckpointReply
+	(*RestartRequest)(nil),          // 55: fermata.v1.RestartRequest
+	(*BranchRequest)(nil),           // 56: fermata.v1.BranchRequest
+	(*ListNodesRequest)(nil),        // 57: fermata.v1.ListNodesRequest
+	(*ListNodesReply)(nil),          // 58: fermata.v1.ListNodesReply
+	(*GetNodeRequest)(nil),          // 59: fermata.v1.GetNodeRequest
+	(*CordonNodeRequest)(nil),       // 60: fermata.v1.CordonNodeRequest
+	(*DrainNodeRequest)(nil),        // 61: fermata.v1.DrainNodeRequest
+	(*DrainReport)(nil),             // 62: fermata.v1.DrainReport
+	(*DrainedCluster)(nil),          // 63: fermata.v1.DrainedCluster
+	(*ForgetNodeRequest)(nil),       // 64: fermata.v1.ForgetNodeRequest
+	(*ForgetNodeReply)(nil),         // 65: fermata.v1.ForgetNodeReply
+	(*GetRevocationsRequest)(nil),   // 66: fermata.v1.GetRevocationsRequest
+	(*RevocationList)(nil),          // 67: fermata.v1.RevocationList
+	(*ReadHistoryRequest)(nil),      // 68: fermata.v1.ReadHistoryRequest
+	(*ReadHistoryReply)(nil),        // 69: fermata.v1.ReadHistoryReply
+	(*HistoryEntry)(nil),            // 70: fermata.v1.HistoryEntry
+	(*Operation)(nil),               // 71: fermata.v1.Operation
+	(*ListOperationsRequest)(nil),   // 72: fermata.v1.ListOperationsRequest
+	(*ListOperationsReply)(nil),     // 73: fermata.v1.ListOperationsReply
+	(*GetOperationRequest)(nil),     // 74: fermata.v1.GetOperationRequest
+	(*CancelOperationRequest)(nil),  // 75: fermata.v1.CancelOperationRequest
+	(*ConsoleRequest)(nil),          // 76: fermata.v1.ConsoleRequest
+	(*ConsoleChunk)(nil),            // 77: fermata.v1.ConsoleChunk
+	(*ScreenshotRequest)(nil),       // 78: fermata.v1.ScreenshotRequest
+	(*ScreenshotReply)(nil),         // 79: fermata.v1.ScreenshotReply
+	(*AttachRequest)(nil),           // 80: fermata.v1.AttachRequest
+	(*AttachTarget)(nil),            // 81: fermata.v1.AttachTarget
+	(*AttachReply)(nil),             // 82: fermata.v1.AttachReply
+	(*Fault)(nil),                   // 83: fermata.v1.Fault
+	(*Link)(nil),                    // 84: fermata.v1.Link
+	(*Injection)(nil),               // 85: fermata.v1.Injection
+	(*DiskWrite)(nil),               // 86: fermata.v1.DiskWrite
+	(*InjectRequest)(nil),           // 87: fermata.v1.InjectRequest
+	(*ListInjectionsRequest)(nil),   // 88: fermata.v1.ListInjectionsRequest
+	(*ClearInjectionsRequest)(nil),  // 89: fermata.v1.ClearInjectionsRequest
+	(*Injections)(nil),              // 90: fermata.v1.Injections
+	(*TraceRequest)(nil),            // 91: fermata.v1.TraceRequest
+	(*TraceChunk)(nil),              // 92: fermata.v1.TraceChunk
+	(*TracedFrame)(nil),             // 93: fermata.v1.TracedFrame
+	(*Event)(nil),                   // 94: fermata.v1.Event
+	(*Cluster)(nil),                 // 95: fermata.v1.Cluster
+	(*GuestStatus)(nil),             // 96: fermata.v1.GuestStatus
+	(*GuestResets)(nil),             // 97: fermata.v1.GuestResets
+	(*NICStatus)(nil),               // 98: fermata.v1.NICStatus
+	(*Checkpoint)(nil),              // 99: fermata.v1.Checkpoint
+	(*GuestReport)(nil),             // 100: fermata.v1.GuestReport
+	(*DiskReport)(nil),              // 101: fermata.v1.DiskReport
+	(*RestartReport)(nil),           // 102: fermata.v1.RestartReport
+	(*Assignment)(nil),              // 103: fermata.v1.Assignment
+	(*VerifyReport)(nil),            // 104: fermata.v1.VerifyReport
+	(*Damage)(nil),                  // 105: fermata.v1.Damage
+	(*NodeInfo)(nil),                // 106: fermata.v1.NodeInfo
+	(*QEMUSupport)(nil),             // 107: fermata.v1.QEMUSupport
+	(*Processor)(nil),               // 108: fermata.v1.Processor
+	(*ProcessorModel)(nil),          // 109: fermata.v1.ProcessorModel
+	(*Uplink)(nil),                  // 110: fermata.v1.Uplink
+	(*Gateway)(nil),                 // 111: fermata.v1.Gateway
+	(*GatewayHost)(nil),             // 112: fermata.v1.GatewayHost
+	(*GatewayForward)(nil),          // 113: fermata.v1.GatewayForward
+	(*UplinkStatus)(nil),            // 114: fermata.v1.UplinkStatus
+	(*LeaveRequest)(nil),            // 115: fermata.v1.LeaveRequest
+	(*ReturnRequest)(nil),           // 116: fermata.v1.ReturnRequest
+	(*ReturnReply)(nil),             // 117: fermata.v1.ReturnReply
+	(*RegisterRequest)(nil),         // 118: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 119: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 120: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 121: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 122: fermata.v1.DescribeRequest
+	(*BeginFaultRequest)(nil),       // 123: fermata.v1.BeginFaultRequest
+	(*GuestCard)(nil),               // 124: fermata.v1.GuestCard
+	(*FaultState)(nil),              // 125: fermata.v1.FaultState
+	(*ReadFaultsRequest)(nil),       // 126: fermata.v1.ReadFaultsRequest
+	(*ReadFaultsReply)(nil),         // 127: fermata.v1.ReadFaultsReply
+	(*GuestSpec)(nil),               // 128: fermata.v1.GuestSpec
+	(*CloudInit)(nil),               // 129: fermata.v1.CloudInit
+	(*Topology)(nil),                // 130: fermata.v1.Topology
+	(*User)(nil),                    // 131: fermata.v1.User
+	(*GuestHooks)(nil),              // 132: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 133: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 134: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 135: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 136: fermata.v1.Peer
+	(*PeerCard)(nil),                // 137: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 138: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 139: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 140: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 141: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 142: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 143: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 144: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 145: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 146: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 147: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 148: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 149: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 150: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 151: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 152: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 153: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 154: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 155: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 156: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 157: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 158: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 159: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 160: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 161: fermata.v1.FinishRoundReply
+	(*StayRoundRequest)(nil),        // 162: fermata.v1.StayRoundRequest
+	(*StayRoundReply)(nil),          // 163: fermata.v1.StayRoundReply
+	(*DrainCheckpointRequest)(nil),  // 164: fermata.v1.DrainCheckpointRequest
+	(*TierStatus)(nil),              // 165: fermata.v1.TierStatus
+	(*NodeTier)(nil),                // 166: fermata.v1.NodeTier
+	(*TierKeep)(nil),                // 167: fermata.v1.TierKeep
+	(*TransientRound)(nil),          // 168: fermata.v1.TransientRound
+	(*TransientID)(nil),             // 169: fermata.v1.TransientID
+	(*TierHolder)(nil),              // 170: fermata.v1.TierHolder
+	(*TierPart)(nil),                // 171: fermata.v1.TierPart
+	(*TierPack)(nil),                // 172: fermata.v1.TierPack
+	(*ListPartsReply)(nil),          // 173: fermata.v1.ListPartsReply
+	(*ListedPart)(nil),              // 174: fermata.v1.ListedPart
+	(*HeldPart)(nil),                // 175: fermata.v1.HeldPart
+	(*StagePartsRequest)(nil),       // 176: fermata.v1.StagePartsRequest
+	(*DrainPartRequest)(nil),        // 177: fermata.v1.DrainPartRequest
+	(*TrimTierReply)(nil),           // 178: fermata.v1.TrimTierReply
+	(*KeepPartRequest)(nil),         // 179: fermata.v1.KeepPartRequest
+	(*KeepPartReply)(nil),           // 180: fermata.v1.KeepPartReply
+	(*PackChunk)(nil),               // 181: fermata.v1.PackChunk
+	(*LookAheadRequest)(nil),        // 182: fermata.v1.LookAheadRequest
+	(*StoreAheadRequest)(nil),       // 183: fermata.v1.StoreAheadRequest
+	(*Backlog)(nil),                 // 184: fermata.v1.Backlog
+	nil,                             // 185: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 186: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 187: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 188: fermata.v1.Injection.GuestHitsEntry
+	nil,                             // 189: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 190: fermata.v1.NICStatus.RefusalsEntry
+	nil,                             // 191: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	nil,                             // 192: fermata.v1.NodeInfo.JobCpusEntry
+	nil,                             // 193: fermata.v1.FaultState.GuestHitsEntry
+	nil,                             // 194: fermata.v1.TierStatus.PartnersEntry
+	nil,                             // 195: fermata.v1.NodeTier.NewestEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	15,  // 0: fermata.v1.MeasureStorageReply.nodes:type_name -> fermata.v1.StorageProbe
-	16,  // 1: fermata.v1.StorageProbe.settings:type_name -> fermata.v1.NodeSettings
-	19,  // 2: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
-	94,  // 3: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	184, // 4: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
-	0,   // 5: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
-	32,  // 6: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
-	39,  // 7: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
-	40,  // 8: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
-	39,  // 9: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
-	43,  // 10: fermata.v1.SetRecoveryRequest.policy:type_name -> fermata.v1.RecoveryPolicy
-	43,  // 11: fermata.v1.RecoveryStatus.policy:type_name -> fermata.v1.RecoveryPolicy
-	2,   // 12: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
-	4,   // 13: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
-	3,   // 14: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
-	98,  // 15: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	185, // 16: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
-	0,   // 17: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
-	1,   // 18: fermata.v1.RestartRequest.memory:type_name -> fermata.v1.MemoryLoading
-	186, // 19: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
-	0,   // 20: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
-	1,   // 21: fermata.v1.BranchRequest.memory:type_name -> fermata.v1.MemoryLoading
-	105, // 22: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
-	62,  // 23: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
-	62,  // 24: fermata.v1.DrainReport.parts:type_name -> fermata.v1.DrainedCluster
-	69,  // 25: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
-	70,  // 26: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
-	5,   // 27: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
-	70,  // 28: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
-	80,  // 29: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
-	132, // 30: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
-	82,  // 31: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
-	83,  // 32: fermata.v1.Injection.links:type_name -> fermata.v1.Link
-	187, // 33: fermata.v1.Injection.guest_hits:type_name -> fermata.v1.Injection.GuestHitsEntry
-	85,  // 34: fermata.v1.Injection.unflushed:type_name -> fermata.v1.DiskWrite
-	82,  // 35: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
-	84,  // 36: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
-	92,  // 37: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
-	94,  // 38: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	98,  // 39: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	101, // 40: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	103, // 41: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
-	61,  // 42: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
-	6,   // 43: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
-	95,  // 44: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	113, // 45: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
-	95,  // 46: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
-	41,  // 47: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
-	6,   // 48: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
-	44,  // 49: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
-	19,  // 50: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
-	164, // 51: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
-	7,   // 52: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	97,  // 53: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
-	8,   // 54: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
-	32,  // 55: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
-	96,  // 56: fermata.v1.GuestStatus.resets:type_name -> fermata.v1.GuestResets
-	188, // 57: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	189, // 58: fermata.v1.NICStatus.refusals:type_name -> fermata.v1.NICStatus.RefusalsEntry
-	99,  // 59: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
-	3,   // 60: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	100, // 61: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	102, // 62: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	34,  // 63: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
-	33,  // 64: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
-	100, // 65: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	104, // 66: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	95,  // 67: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	113, // 68: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	106, // 69: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	19,  // 70: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	190, // 71: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	165, // 72: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
-	191, // 73: fermata.v1.NodeInfo.job_cpus:type_name -> fermata.v1.NodeInfo.JobCpusEntry
-	107, // 74: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
-	108, // 75: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
-	9,   // 76: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	9,   // 77: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
-	111, // 78: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
-	112, // 79: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
-	109, // 80: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	105, // 81: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	120, // 82: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	66,  // 83: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
-	119, // 84: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	119, // 85: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	166, // 86: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
-	66,  // 87: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
-	120, // 88: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	120, // 89: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
-	82,  // 90: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
-	83,  // 91: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
-	123, // 92: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
-	84,  // 93: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
-	84,  // 94: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
-	192, // 95: fermata.v1.FaultState.guest_hits:type_name -> fermata.v1.FaultState.GuestHitsEntry
-	85,  // 96: fermata.v1.FaultState.unflushed:type_name -> fermata.v1.DiskWrite
-	120, // 97: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
-	124, // 98: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
-	133, // 99: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	134, // 100: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	132, // 101: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	131, // 102: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	19,  // 103: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	130, // 104: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	129, // 105: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	128, // 106: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
-	158, // 107: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	136, // 108: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	120, // 109: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	127, // 110: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	135, // 111: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	156, // 112: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	109, // 113: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	110, // 114: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
-	0,   // 115: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	2,   // 116: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	1,   // 117: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
-	137, // 118: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	141, // 119: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	33,  // 120: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
-	120, // 121: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	120, // 122: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	95,  // 123: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	120, // 124: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	120, // 125: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	148, // 126: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	4,   // 127: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	3,   // 128: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	167, // 129: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
-	148, // 130: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	148, // 131: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	155, // 132: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	156, // 133: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	99,  // 134: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	158, // 135: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	132, // 136: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	157, // 137: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	141, // 138: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	148, // 139: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	148, // 140: fermata.v1.StayRoundRequest.round:type_name -> fermata.v1.Round
-	193, // 141: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
-	194, // 142: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
-	166, // 143: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
-	169, // 144: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
-	168, // 145: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
-	171, // 146: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
-	173, // 147: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
-	170, // 148: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
-	155, // 149: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
-	170, // 150: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
-	169, // 151: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
-	174, // 152: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
-	174, // 153: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
-	170, // 154: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
-	166, // 155: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
-	180, // 156: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
-	25,  // 157: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	26,  // 158: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	30,  // 159: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	31,  // 160: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	35,  // 161: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	36,  // 162: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	38,  // 163: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	42,  // 164: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	45,  // 165: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	45,  // 166: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	46,  // 167: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	48,  // 168: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	50,  // 169: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	28,  // 170: fermata.v1.Operator.GetImage:input_type -> fermata.v1.GetImageRequest
-	51,  // 171: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	52,  // 172: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	163, // 173: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
-	54,  // 174: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	55,  // 175: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	56,  // 176: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	58,  // 177: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	59,  // 178: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	60,  // 179: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	63,  // 180: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	65,  // 181: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
-	66,  // 182: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
-	67,  // 183: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	71,  // 184: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	73,  // 185: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	74,  // 186: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	75,  // 187: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	77,  // 188: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
-	90,  // 189: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	79,  // 190: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
-	86,  // 191: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
-	87,  // 192: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
-	88,  // 193: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
-	20,  // 194: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	21,  // 195: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	23,  // 196: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	17,  // 197: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
-	10,  // 198: fermata.v1.Operator.HoldBench:input_type -> fermata.v1.HoldBenchRequest
-	12,  // 199: fermata.v1.Operator.MeasureStorage:input_type -> fermata.v1.MeasureStorageRequest
-	117, // 200: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	114, // 201: fermata.v1.Registry.Leave:input_type -> fermata.v1.LeaveRequest
-	115, // 202: fermata.v1.Registry.Return:input_type -> fermata.v1.ReturnRequest
-	121, // 203: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	138, // 204: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	137, // 205: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	142, // 206: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	144, // 207: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	146, // 208: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	75,  // 209: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	77,  // 210: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
-	90,  // 211: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	79,  // 212: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
-	14,  // 213: fermata.v1.Node.ProbeStorage:input_type -> fermata.v1.ProbeStorageRequest
-	122, // 214: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
-	125, // 215: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
-	149, // 216: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	151, // 217: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	153, // 218: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	159, // 219: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	161, // 220: fermata.v1.Node.StayRound:input_type -> fermata.v1.StayRoundRequest
-	168, // 221: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
-	175, // 222: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
-	176, // 223: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
-	166, // 224: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
-	178, // 225: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
-	178, // 226: fermata.v1.Partner.StreamPart:input_type -> fermata.v1.KeepPartRequest
-	171, // 227: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
-	181, // 228: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
-	182, // 229: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
-	94,  // 230: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	27,  // 231: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	94,  // 232: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	93,  // 233: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	93,  // 234: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	37,  // 235: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	94,  // 236: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	94,  // 237: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	93,  // 238: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	70,  // 239: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	47,  // 240: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	49,  // 241: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	98,  // 242: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	29,  // 243: fermata.v1.Operator.GetImage:output_type -> fermata.v1.GetImageReply
-	93,  // 244: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	53,  // 245: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	93,  // 246: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
-	93,  // 247: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	93,  // 248: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	57,  // 249: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	105, // 250: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	105, // 251: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	93,  // 252: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	64,  // 253: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	66,  // 254: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
-	66,  // 255: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
-	68,  // 256: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	72,  // 257: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	70,  // 258: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	70,  // 259: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	76,  // 260: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	78,  // 261: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	91,  // 262: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	81,  // 263: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	84,  // 264: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
-	89,  // 265: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
-	89,  // 266: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
-	93,  // 267: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	22,  // 268: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	24,  // 269: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	18,  // 270: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
-	11,  // 271: fermata.v1.Operator.HoldBench:output_type -> fermata.v1.HoldBenchReply
-	13,  // 272: fermata.v1.Operator.MeasureStorage:output_type -> fermata.v1.MeasureStorageReply
-	118, // 273: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	93,  // 274: fermata.v1.Registry.Leave:output_type -> fermata.v1.Event
-	116, // 275: fermata.v1.Registry.Return:output_type -> fermata.v1.ReturnReply
-	105, // 276: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	139, // 277: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	140, // 278: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	143, // 279: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	145, // 280: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	147, // 281: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	76,  // 282: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	78,  // 283: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	91,  // 284: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	81,  // 285: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	15,  // 286: fermata.v1.Node.ProbeStorage:output_type -> fermata.v1.StorageProbe
-	124, // 287: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
-	126, // 288: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
-	150, // 289: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	152, // 290: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	154, // 291: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	160, // 292: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	162, // 293: fermata.v1.Node.StayRound:output_type -> fermata.v1.StayRoundReply
-	172, // 294: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
-	154, // 295: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
-	154, // 296: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
-	177, // 297: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
-	179, // 298: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
-	179, // 299: fermata.v1.Partner.StreamPart:output_type -> fermata.v1.KeepPartReply
-	180, // 300: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
-	183, // 301: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
-	183, // 302: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
-	230, // [230:303] is the sub-list for method output_type
-	157, // [157:230] is the sub-list for method input_type
-	157, // [157:157] is the sub-list for extension type_name
-	157, // [157:157] is the sub-list for extension extendee
-	0,   // [0:157] is the sub-list for field type_name
+	17,  // 1: fermata.v1.StorageProbe.settings:type_name -> fermata.v1.NodeSettings
+	16,  // 2: fermata.v1.StorageProbe.metadata:type_name -> fermata.v1.MetadataTimes
+	20,  // 3: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
+	95,  // 4: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
+	185, // 5: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	0,   // 6: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
+	33,  // 7: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
+	40,  // 8: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
+	41,  // 9: fermata.v1.CheckpointSchedule.keep:type_name -> fermata.v1.Retention
+	40,  // 10: fermata.v1.ScheduleStatus.schedule:type_name -> fermata.v1.CheckpointSchedule
+	44,  // 11: fermata.v1.SetRecoveryRequest.policy:type_name -> fermata.v1.RecoveryPolicy
+	44,  // 12: fermata.v1.RecoveryStatus.policy:type_name -> fermata.v1.RecoveryPolicy
+	2,   // 13: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
+	4,   // 14: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
+	3,   // 15: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
+	99,  // 16: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
+	186, // 17: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	0,   // 18: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
+	1,   // 19: fermata.v1.RestartRequest.memory:type_name -> fermata.v1.MemoryLoading
+	187, // 20: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	0,   // 21: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
+	1,   // 22: fermata.v1.BranchRequest.memory:type_name -> fermata.v1.MemoryLoading
+	106, // 23: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
+	63,  // 24: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
+	63,  // 25: fermata.v1.DrainReport.parts:type_name -> fermata.v1.DrainedCluster
+	70,  // 26: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
+	71,  // 27: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
+	5,   // 28: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
+	71,  // 29: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
+	81,  // 30: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
+	133, // 31: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
+	83,  // 32: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
+	84,  // 33: fermata.v1.Injection.links:type_name -> fermata.v1.Link
+	188, // 34: fermata.v1.Injection.guest_hits:type_name -> fermata.v1.Injection.GuestHitsEntry
+	86,  // 35: fermata.v1.Injection.unflushed:type_name -> fermata.v1.DiskWrite
+	83,  // 36: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
+	85,  // 37: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
+	93,  // 38: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
+	95,  // 39: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
+	99,  // 40: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	102, // 41: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	104, // 42: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	62,  // 43: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
+	6,   // 44: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
+	96,  // 45: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
+	114, // 46: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	96,  // 47: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
+	42,  // 48: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
+	6,   // 49: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
+	45,  // 50: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
+	20,  // 51: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
+	165, // 52: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
+	7,   // 53: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
+	98,  // 54: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	8,   // 55: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
+	33,  // 56: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
+	97,  // 57: fermata.v1.GuestStatus.resets:type_name -> fermata.v1.GuestResets
+	189, // 58: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	190, // 59: fermata.v1.NICStatus.refusals:type_name -> fermata.v1.NICStatus.RefusalsEntry
+	100, // 60: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	3,   // 61: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
+	101, // 62: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	103, // 63: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	35,  // 64: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
+	34,  // 65: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
+	101, // 66: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	105, // 67: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	96,  // 68: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	114, // 69: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	107, // 70: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	20,  // 71: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
+	191, // 72: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	166, // 73: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
+	192, // 74: fermata.v1.NodeInfo.job_cpus:type_name -> fermata.v1.NodeInfo.JobCpusEntry
+	108, // 75: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	109, // 76: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	9,   // 77: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	9,   // 78: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
+	112, // 79: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
+	113, // 80: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
+	110, // 81: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	106, // 82: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	121, // 83: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	67,  // 84: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
+	120, // 85: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	120, // 86: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	167, // 87: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
+	67,  // 88: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
+	121, // 89: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	121, // 90: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
+	83,  // 91: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
+	84,  // 92: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
+	124, // 93: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
+	85,  // 94: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
+	85,  // 95: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
+	193, // 96: fermata.v1.FaultState.guest_hits:type_name -> fermata.v1.FaultState.GuestHitsEntry
+	86,  // 97: fermata.v1.FaultState.unflushed:type_name -> fermata.v1.DiskWrite
+	121, // 98: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
+	125, // 99: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
+	134, // 100: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	135, // 101: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	133, // 102: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	132, // 103: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	20,  // 104: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	131, // 105: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	130, // 106: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	129, // 107: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
+	159, // 108: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	137, // 109: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	121, // 110: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	128, // 111: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	136, // 112: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	157, // 113: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	110, // 114: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	111, // 115: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	0,   // 116: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	2,   // 117: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	1,   // 118: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
+	138, // 119: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	142, // 120: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	34,  // 121: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
+	121, // 122: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	121, // 123: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	96,  // 124: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	121, // 125: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	121, // 126: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	149, // 127: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	4,   // 128: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	3,   // 129: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	168, // 130: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
+	149, // 131: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	149, // 132: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	156, // 133: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	157, // 134: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	100, // 135: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	159, // 136: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	133, // 137: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	158, // 138: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	142, // 139: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	149, // 140: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	149, // 141: fermata.v1.StayRoundRequest.round:type_name -> fermata.v1.Round
+	194, // 142: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
+	195, // 143: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
+	167, // 144: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
+	170, // 145: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
+	169, // 146: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
+	172, // 147: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
+	174, // 148: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
+	171, // 149: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
+	156, // 150: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
+	171, // 151: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
+	170, // 152: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
+	175, // 153: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
+	175, // 154: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
+	171, // 155: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
+	167, // 156: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
+	181, // 157: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
+	26,  // 158: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	27,  // 159: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	31,  // 160: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	32,  // 161: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	36,  // 162: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	37,  // 163: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	39,  // 164: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	43,  // 165: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	46,  // 166: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	46,  // 167: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	47,  // 168: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	49,  // 169: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	51,  // 170: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	29,  // 171: fermata.v1.Operator.GetImage:input_type -> fermata.v1.GetImageRequest
+	52,  // 172: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	53,  // 173: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	164, // 174: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
+	55,  // 175: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	56,  // 176: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	57,  // 177: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	59,  // 178: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	60,  // 179: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	61,  // 180: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	64,  // 181: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	66,  // 182: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
+	67,  // 183: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
+	68,  // 184: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	72,  // 185: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	74,  // 186: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	75,  // 187: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	76,  // 188: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	78,  // 189: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	91,  // 190: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	80,  // 191: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
+	87,  // 192: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
+	88,  // 193: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
+	89,  // 194: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
+	21,  // 195: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	22,  // 196: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	24,  // 197: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	18,  // 198: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
+	10,  // 199: fermata.v1.Operator.HoldBench:input_type -> fermata.v1.HoldBenchRequest
+	12,  // 200: fermata.v1.Operator.MeasureStorage:input_type -> fermata.v1.MeasureStorageRequest
+	118, // 201: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	115, // 202: fermata.v1.Registry.Leave:input_type -> fermata.v1.LeaveRequest
+	116, // 203: fermata.v1.Registry.Return:input_type -> fermata.v1.ReturnRequest
+	122, // 204: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	139, // 205: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	138, // 206: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	143, // 207: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	145, // 208: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	147, // 209: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	76,  // 210: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	78,  // 211: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	91,  // 212: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	80,  // 213: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
+	14,  // 214: fermata.v1.Node.ProbeStorage:input_type -> fermata.v1.ProbeStorageRequest
+	123, // 215: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
+	126, // 216: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
+	150, // 217: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	152, // 218: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	154, // 219: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	160, // 220: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	162, // 221: fermata.v1.Node.StayRound:input_type -> fermata.v1.StayRoundRequest
+	169, // 222: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
+	176, // 223: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
+	177, // 224: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
+	167, // 225: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
+	179, // 226: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
+	179, // 227: fermata.v1.Partner.StreamPart:input_type -> fermata.v1.KeepPartRequest
+	172, // 228: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
+	182, // 229: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
+	183, // 230: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
+	95,  // 231: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	28,  // 232: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	95,  // 233: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	94,  // 234: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	94,  // 235: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	38,  // 236: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	95,  // 237: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	95,  // 238: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	94,  // 239: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	71,  // 240: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	48,  // 241: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	50,  // 242: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	99,  // 243: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	30,  // 244: fermata.v1.Operator.GetImage:output_type -> fermata.v1.GetImageReply
+	94,  // 245: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	54,  // 246: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	94,  // 247: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
+	94,  // 248: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	94,  // 249: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	58,  // 250: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	106, // 251: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	106, // 252: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	94,  // 253: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	65,  // 254: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	67,  // 255: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
+	67,  // 256: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
+	69,  // 257: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	73,  // 258: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	71,  // 259: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	71,  // 260: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	77,  // 261: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	79,  // 262: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	92,  // 263: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	82,  // 264: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	85,  // 265: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	90,  // 266: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	90,  // 267: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	94,  // 268: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	23,  // 269: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	25,  // 270: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	19,  // 271: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
+	11,  // 272: fermata.v1.Operator.HoldBench:output_type -> fermata.v1.HoldBenchReply
+	13,  // 273: fermata.v1.Operator.MeasureStorage:output_type -> fermata.v1.MeasureStorageReply
+	119, // 274: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	94,  // 275: fermata.v1.Registry.Leave:output_type -> fermata.v1.Event
+	117, // 276: fermata.v1.Registry.Return:output_type -> fermata.v1.ReturnReply
+	106, // 277: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	140, // 278: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	141, // 279: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	144, // 280: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	146, // 281: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	148, // 282: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	77,  // 283: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	79,  // 284: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	92,  // 285: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	82,  // 286: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	15,  // 287: fermata.v1.Node.ProbeStorage:output_type -> fermata.v1.StorageProbe
+	125, // 288: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	127, // 289: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	151, // 290: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	153, // 291: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	155, // 292: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	161, // 293: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	163, // 294: fermata.v1.Node.StayRound:output_type -> fermata.v1.StayRoundReply
+	173, // 295: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
+	155, // 296: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
+	155, // 297: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
+	178, // 298: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
+	180, // 299: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
+	180, // 300: fermata.v1.Partner.StreamPart:output_type -> fermata.v1.KeepPartReply
+	181, // 301: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
+	184, // 302: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
+	184, // 303: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
+	231, // [231:304] is the sub-list for method output_type
+	158, // [158:231] is the sub-list for method input_type
+	158, // [158:158] is the sub-list for extension type_name
+	158, // [158:158] is the sub-list for extension extendee
+	0,   // [0:158] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -15487,8 +15581,8 @@ func file_fermata_proto_init() {
 	if File_fermata_proto != nil {
 		return
 	}
-	file_fermata_proto_msgTypes[35].OneofWrappers = []any{}
-	file_fermata_proto_msgTypes[83].OneofWrappers = []any{
+	file_fermata_proto_msgTypes[36].OneofWrappers = []any{}
+	file_fermata_proto_msgTypes[84].OneofWrappers = []any{
 		(*Event_Cluster)(nil),
 		(*Event_Checkpoint)(nil),
 		(*Event_Restart)(nil),
@@ -15501,7 +15595,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   185,
+			NumMessages:   186,
 			NumExtensions: 0,
 			NumServices:   6,
 		},

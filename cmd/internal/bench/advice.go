@@ -116,8 +116,42 @@ func (a *adviser) capture() {
 
 func (a *adviser) bestRate() float64 { return max(a.StoreRate.Median, a.RestingStoreRate.Median) }
 
+// fixedShare returns the share of the fastest checkpoints that one without new data takes, too.
+func (a *adviser) fixedShare() float64 {
+	if a.Idle.N == 0 {
+		return 0
+	}
+	ms := 1e3 * float64(a.SizeBytes) / (1 << 20) * float64(len(a.Nodes)) / a.bestRate()
+	return min(a.Idle.Median/ms, 1)
+}
+
+// fixedCosts says where a round without new data spends its time. Besides its commit, it waits for the file system
+// at least twice in turn: for a claim, and for a pack.
+func (a *adviser) fixedCosts() {
+	fixed := fmt.Sprintf("a checkpoint without new data takes %s ms, or %.0f %% of the time of a full one, so neither "+
+		"more bandwidth nor faster hashing would gain much.", number(a.Idle.Median), 100*a.fixedShare())
+	var waits float64
+	if a.IdleCommit.N > 0 {
+		waits = a.IdleCommit.Median
+	}
+	if a.Commit.N > 0 {
+		waits += 2 * a.Commit.Median / 1e3
+	}
+	switch {
+	case waits >= a.Idle.Median/2:
+		a.say("metadata", "%s About %s ms of it are waits for small files to become durable. Ask for faster metadata "+
+			"servers, or schedule transient checkpoints.", fixed, number(min(waits, a.Idle.Median)))
+	case a.IdleResumed.Median >= a.Idle.Median/2:
+		a.say("prepare", "%s The nodes take %s ms of it to prepare and cut: they look up their packs, protect memory "+
+			"and save devices. The agents' traces show which. With a larger --size, this weighs less.",
+			fixed, number(a.IdleResumed.Median))
+	default:
+		a.say("--size", "%s Raise --size to measure storing itself.", fixed)
+	}
+}
+
 func (a *adviser) storing() {
-	best := a.bestRate()
+	best, fixed := a.bestRate(), a.fixedShare()
 	limited, isLimited := a.first(func(n Node) bool {
 		return n.WriteLimit > 0 && best/float64(len(a.Nodes)) >= near*float64(n.WriteLimit)/(1<<20)
 	})
@@ -127,17 +161,20 @@ func (a *adviser) storing() {
 			"Raise it if others can spare that.", limited.Name, render.Bytes(limited.WriteLimit), number(a.WriteRate.Median))
 	case isLimited:
 		a.say("storage.mib_per_s", "it holds %s to %s/s.", limited.Name, render.Bytes(limited.WriteLimit))
+	case fixed >= 0.5:
+		a.fixedCosts()
 	case a.WriteRate.N == 0:
-	case best >= near*a.WriteRate.Median:
+	case best/(1-fixed) >= near*a.WriteRate.Median:
 		setting, then := "transient", "schedule transient checkpoints"
 		if n, ok := a.first(func(n Node) bool { return !n.HasTier }); ok {
 			setting, then = "tier.dir", "give "+n.Name+" and its like a tier, for transient checkpoints"
 		}
-		a.say(setting, "storing reaches %.0f %% of a direct write, so the file system is the limit. To checkpoint more "+
-			"often, %s. storage.compression: zstd helps if your data compresses.", 100*best/a.WriteRate.Median, then)
+		a.say(setting, "without its fixed costs, storing reaches %.0f %% of a direct write, so the file system is the "+
+			"limit. To checkpoint more often, %s. storage.compression: zstd helps if your data compresses.",
+			100*best/(1-fixed)/a.WriteRate.Median, then)
 	default:
-		a.say("vcpus", "storing reaches only %.0f %% of a direct write, so faster storage would gain little. Leave the "+
-			"agent some processors, or raise --size to see whether fixed costs weigh here.", 100*best/a.WriteRate.Median)
+		a.say("vcpus", "even without its fixed costs, storing reaches only %.0f %% of a direct write, so more bandwidth "+
+			"would gain little. Leave the agent some processors.", 100*best/(1-fixed)/a.WriteRate.Median)
 		if n, ok := a.first(func(n Node) bool {
 			return n.WriteLimit > 0 && float64(len(a.Nodes))*float64(n.WriteLimit)/(1<<20) < near*a.WriteRate.Median
 		}); ok {

@@ -62,6 +62,19 @@ func TestAddDirect_NeedsEveryNode(t *testing.T) {
 	}
 }
 
+func TestAddMetadata_TakesTheSlowestNodeAndNeedsAll(t *testing.T) {
+	var r Report
+	probes := []*api.StorageProbe{
+		{Metadata: &api.MetadataTimes{LookupNs: 2500}}, {Metadata: &api.MetadataTimes{LookupNs: 1000}}, {Node: "c"},
+	}
+	if r.addMetadata(probes[:2]); r.Lookup.Median != 2.5 {
+		t.Errorf("%+v", r.Lookup.Spread)
+	}
+	if r.addMetadata(probes); r.Lookup.N != 0 || !strings.Contains(r.Commit.NotMeasured, "node c: its agent") {
+		t.Errorf("with an old agent: %+v", r)
+	}
+}
+
 func TestGoesOn(t *testing.T) {
 	for _, c := range []struct {
 		asked, want int
@@ -158,6 +171,15 @@ func TestAdvise_FollowsTheFigures(t *testing.T) {
 		{"every capture_mib transient", "other 384 MiB", func(_ *Report, n *Node) { n.CaptureBytes = 128 << 20 }},
 		{"every tier.dir", "83 %", func(_ *Report, n *Node) { n.HasTier = false }},
 		{"every vcpus", "only 25 %", func(r *Report, _ *Node) { r.WriteRate = about(4000) }},
+		{"every transient", "94 %", func(r *Report, _ *Node) { r.WriteRate, r.Idle = about(1740), about(200) }},
+		{"every prepare", "take 360 ms", func(r *Report, _ *Node) {
+			r.WriteRate, r.Idle, r.IdleResumed, r.Commit = about(4000), about(400), about(360), about(900)
+		}},
+		{"every metadata", "About 300 ms", func(r *Report, _ *Node) {
+			r.WriteRate, r.Idle, r.IdleResumed = about(4000), about(400), about(220)
+			r.IdleCommit, r.Commit = about(100), about(100_000)
+		}},
+		{"every --size", "storing itself", func(r *Report, _ *Node) { r.Idle, r.IdleResumed = about(400), about(9) }},
 		{"every storage.mib_per_s", "takes 4000", func(r *Report, n *Node) {
 			r.WriteRate, n.WriteLimit = about(4000), 1<<30
 		}},

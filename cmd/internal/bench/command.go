@@ -33,6 +33,10 @@ case for storage. Guests that leave their node no processor lose more work.
              from its own count of work and this machine's clock; the same
              without a checkpoint shows the noise, and may be negative
   storing    new data over the time from the request until it is durable
+  no new     the same request when nothing has changed, which shows the fixed
+  data       cost of a round, and whether it lies before or after the cut
+  metadata   one operation on a name in the repository, in microseconds; a
+             commit writes a small file, links it, and waits until it is durable
   direct     a file of the same size (at most 4 GiB) for each node, beside the
              packs, with O_DIRECT; storage.mib_per_s does not limit it
   restart    of the stopped cluster on the same nodes, from a checkpoint that
@@ -42,7 +46,8 @@ case for storage. Guests that leave their node no processor lose more work.
 Times are those of the worst guest, and storage rates are totals of all nodes.
 What cannot be measured is reported with the reason, and is no error. Each
 figure is measured 3 to 9 times, as time allows, or as --rounds says. Without
---size, the guests shrink if their first checkpoint takes more than 5 s.
+--size, the guests shrink if their first checkpoint takes more than 5 s. After
+an interrupt or an error, it prints the figures so far, without advice.
 
 Without --on, it takes up to two nodes that have neither guests nor jobs. It
 warns before it shares a node or the repository with running clusters, and asks
@@ -174,7 +179,7 @@ func (c command) run(ctx context.Context) error {
 		}
 	}
 	report, err := c.execute(ctx, turn, p)
-	if report != nil { // even if the clean-up has failed
+	if report != nil { // even after an interrupt, or if the clean-up has failed
 		err = errors.Join(err, c.Print(report))
 	}
 	return err

@@ -2,9 +2,11 @@ package bench
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -24,6 +26,9 @@ type Report struct {
 	Noise         Figure `json:"no_checkpoint_lost_work_ms"`
 	EstimatedLost Figure `json:"estimated_lost_work_ms"` // by the checkpoints themselves
 	Durable       Figure `json:"durable_ms"`
+	Idle          Figure `json:"idle_durable_ms"` // of a checkpoint without new data: what each round costs
+	IdleResumed   Figure `json:"idle_resumed_ms"` // the part of it until the guests run again
+	IdleCommit    Figure `json:"idle_commit_ms"`  // the part of it that the commit takes
 	Restart       Figure `json:"restart_ms"`
 	Resident      Figure `json:"resident_ms"`
 	EagerRestart  Figure `json:"eager_restart_ms"`
@@ -36,8 +41,13 @@ type Report struct {
 	ReadRate         Figure `json:"direct_read_mib_per_s"`
 	FabricRate       Figure `json:"fabric_mib_per_s"`
 
-	NotLive string   `json:"not_live,omitempty"` // why a default checkpoint has copied memory in the pause
-	Advice  []Advice `json:"advice"`
+	Lookup Figure `json:"metadata_lookup_us"`
+	Create Figure `json:"metadata_create_us"`
+	Commit Figure `json:"metadata_commit_us"`
+
+	Incomplete string   `json:"incomplete,omitempty"` // in which part the run has ended early; then there is no advice
+	NotLive    string   `json:"not_live,omitempty"`   // why a default checkpoint has copied memory in the pause
+	Advice     []Advice `json:"advice"`
 }
 
 // Node describes a node of the benchmark.
@@ -61,7 +71,7 @@ type Node struct {
 }
 
 func newReport(p *plan) *Report {
-	r := &Report{SizeBytes: p.bytes()}
+	r := &Report{SizeBytes: p.bytes(), Advice: []Advice{}}
 	for i, n := range p.nodes {
 		s := p.settings[i]
 		r.Nodes = append(r.Nodes, Node{
@@ -111,6 +121,81 @@ func (r *Report) addDirect(probes []*api.StorageProbe, bytes uint64) {
 	add(&r.ReadRate, (*api.StorageProbe).GetReadUs)
 }
 
+// addMetadata adds the times of the slowest node.
+func (r *Report) addMetadata(probes []*api.StorageProbe) {
+	for f, ns := range map[*Figure]func(*api.MetadataTimes) uint64{
+		&r.Lookup: (*api.MetadataTimes).GetLookupNs,
+		&r.Create: (*api.MetadataTimes).GetCreateNs,
+		&r.Commit: (*api.MetadataTimes).GetCommitNs,
+	} {
+		var most uint64
+		for _, p := range probes {
+			if most = max(most, ns(p.GetMetadata())); p.GetMetadata() == nil {
+				f.giveUp("node " + p.GetNode() + ": " + cmp.Or(p.GetProblem(), "its agent or the coordinator is too old"))
+			}
+		}
+		f.add(float64(most) / 1e3)
+	}
+}
+
+// addIdle adds a checkpoint that had no new data to store.
+func (r *Report) addIdle(c *api.Checkpoint) {
+	r.Idle.add(millis(c.GetDurableUs()))
+	r.IdleResumed.add(millis(c.GetResumedUs()))
+	if c.GetCommitUs() == 0 {
+		r.IdleCommit.giveUp("the coordinator has not reported it")
+	}
+	r.IdleCommit.add(millis(c.GetCommitUs()))
+}
+
+// cutShort returns the report of a run that has ended in a part, or nil if it has no figure yet.
+func (r *Report) cutShort(part string) *Report {
+	if !slices.ContainsFunc(r.rows(), func(row row) bool { return row.N > 0 }) {
+		return nil
+	}
+	r.Incomplete = part
+	for _, row := range append(r.rows(), row{Figure: &r.EstimatedLost}, row{Figure: &r.GuestRate}) {
+		if row.N == 0 && row.NotMeasured == "" {
+			row.giveUp(endedEarly)
+		}
+	}
+	return r
+}
+
+const endedEarly = "the run has ended early"
+
+// row is a line of the table.
+type row struct {
+	name, unit string
+	*Figure
+}
+
+func (r *Report) rows() []row {
+	return []row{
+		{"pause", "ms", &r.Pause},
+		{"pause, --mode stop", "ms", &r.StopPause},
+		{"lost work", "ms", &r.Lost},
+		{"lost work, --mode stop", "ms", &r.StopLost},
+		{"lost work, no checkpoint", "ms", &r.Noise},
+		{"until durable", "ms", &r.Durable},
+		{"no new data, until durable", "ms", &r.Idle},
+		{"no new data, until guests run", "ms", &r.IdleResumed},
+		{"no new data, commit", "ms", &r.IdleCommit},
+		{"storing", "MiB/s", &r.StoreRate},
+		{"storing, guests at rest", "MiB/s", &r.RestingStoreRate},
+		{"direct write", "MiB/s", &r.WriteRate},
+		{"restart, until guests run", "ms", &r.Restart},
+		{"restart, until all is loaded", "ms", &r.Resident},
+		{"restart, --eager", "ms", &r.EagerRestart},
+		{"loading, --eager", "MiB/s", &r.EagerRate},
+		{"direct read", "MiB/s", &r.ReadRate},
+		{"metadata, look up a name", "us", &r.Lookup},
+		{"metadata, create and remove", "us", &r.Create},
+		{"metadata, commit a file", "us", &r.Commit},
+		{"fabric", "MiB/s", &r.FabricRate},
+	}
+}
+
 // WriteTable implements render.Document.
 func (r *Report) WriteTable(w io.Writer) error {
 	var b bytes.Buffer
@@ -120,35 +205,21 @@ func (r *Report) WriteTable(w io.Writer) error {
 	}
 	b.WriteString(wrap("guests that rewrite "+render.Bytes(r.SizeBytes)+" each, on "+strings.Join(nodes, ", ")) + "\n")
 	rows := render.NewRows("FIGURE", "UNIT", "MEDIAN", "MIN", "MAX", "N")
-	for _, row := range []struct {
-		name, unit string
-		Figure
-	}{
-		{"pause", "ms", r.Pause},
-		{"pause, --mode stop", "ms", r.StopPause},
-		{"lost work", "ms", r.Lost},
-		{"lost work, --mode stop", "ms", r.StopLost},
-		{"lost work, no checkpoint", "ms", r.Noise},
-		{"until durable", "ms", r.Durable},
-		{"storing", "MiB/s", r.StoreRate},
-		{"storing, guests at rest", "MiB/s", r.RestingStoreRate},
-		{"direct write", "MiB/s", r.WriteRate},
-		{"restart, until guests run", "ms", r.Restart},
-		{"restart, until all is loaded", "ms", r.Resident},
-		{"restart, --eager", "ms", r.EagerRestart},
-		{"loading, --eager", "MiB/s", r.EagerRate},
-		{"direct read", "MiB/s", r.ReadRate},
-		{"fabric", "MiB/s", r.FabricRate},
-	} {
+	for _, row := range r.rows() {
 		if row.N == 0 {
 			rows.Add(row.name, row.unit, "", "", "", 0)
-			notes = append(notes, row.name+": not measured: "+row.NotMeasured)
+			if row.NotMeasured != endedEarly {
+				notes = append(notes, row.name+": not measured: "+row.NotMeasured)
+			}
 		} else {
 			rows.Add(row.name, row.unit, number(row.Median), number(row.Min), number(row.Max), row.N)
 		}
 	}
 	if err := rows.Write(&b); err != nil {
 		return err
+	}
+	if r.Incomplete != "" {
+		notes = append(notes, endedEarly+" ("+r.Incomplete+"), so figures are missing, and there is no advice")
 	}
 	var advice []string
 	for _, a := range r.Advice {

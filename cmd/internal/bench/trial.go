@@ -46,6 +46,7 @@ type trial struct {
 	calm   time.Duration // see shortestCalm
 }
 
+// run also returns the figures so far with an error, if there are any.
 func (t *trial) run(ctx context.Context) (*Report, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel() // detaches from the guests
@@ -61,19 +62,25 @@ func (t *trial) run(ctx context.Context) (*Report, error) {
 		return nil, fmt.Errorf("start the guests: %w", err)
 	}
 	t.report, t.calm = newReport(t.plan), min(max(first, shortestCalm), longestCalm)
-	if err := t.repeat(ctx, "checkpoints", checkpointsTime, t.checkpointRound); err != nil {
-		return nil, err
-	}
-	if err := t.repeat(ctx, "restarts", restartsTime, t.restartRound); err != nil {
-		return nil, err
-	}
-	if len(t.guests) < 2 {
-		t.report.FabricRate.giveUp("it takes two nodes, and only " + t.guests[0].node + " took part")
-	} else if err := t.repeat(ctx, "fabric", fabricTime, t.fabricRound); err != nil {
-		return nil, err
+	if err := t.measure(ctx); err != nil {
+		return t.report.cutShort(t.part), err
 	}
 	t.report.Advice = advise(t.report)
 	return t.report, nil
+}
+
+func (t *trial) measure(ctx context.Context) error {
+	if err := t.repeat(ctx, "checkpoints", checkpointsTime, t.checkpointRound); err != nil {
+		return err
+	}
+	if err := t.repeat(ctx, "restarts", restartsTime, t.restartRound); err != nil {
+		return err
+	}
+	if len(t.guests) < 2 {
+		t.report.FabricRate.giveUp("it takes two nodes, and only " + t.guests[0].node + " took part")
+		return nil
+	}
+	return t.repeat(ctx, "fabric", fabricTime, t.fabricRound)
 }
 
 // fitting returns the size with which to go on after a first checkpoint.
@@ -206,6 +213,10 @@ func (t *trial) checkpointRound(ctx context.Context) error {
 	if err := t.direct(ctx); err != nil {
 		return err
 	}
+	t.say("metadata")
+	if err := t.metadata(ctx); err != nil {
+		return err
+	}
 	t.say("default checkpoint")
 	calm, err := t.watch(ctx)
 	if err != nil {
@@ -295,8 +306,22 @@ func (t *trial) direct(ctx context.Context) error {
 	return nil
 }
 
-// restartRound stores resting guests, and restarts them twice. The eager restart comes first, because only a lazy one
-// leaves packs in the page cache.
+func (t *trial) metadata(ctx context.Context) error {
+	if t.report.Commit.NotMeasured != "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Hour) // as for direct
+	defer cancel()
+	reply, err := t.op.MeasureStorage(ctx, &api.MeasureStorageRequest{Nodes: t.names(), Metadata: true})
+	if err != nil {
+		return fmt.Errorf("metadata: %w", err)
+	}
+	t.report.addMetadata(reply.GetNodes())
+	return nil
+}
+
+// restartRound stores resting guests twice, and restarts them twice. The eager restart comes first, because only a lazy
+// one leaves packs in the page cache.
 func (t *trial) restartRound(ctx context.Context) error {
 	r := t.report
 	t.say("checkpoint of resting guests")
@@ -308,6 +333,11 @@ func (t *trial) restartRound(ctx context.Context) error {
 		return err
 	}
 	r.RestingStoreRate.add(rate(taken.GetNewBytes(), taken.GetDurableUs()))
+	t.say("checkpoint without new data")
+	if taken, err = t.checkpoint(ctx, api.CaptureMode_CAPTURE_MODE_AUTO); err != nil {
+		return err
+	}
+	r.addIdle(taken)
 	t.say("eager restart")
 	done, err := t.restart(ctx, taken, api.MemoryLoading_MEMORY_LOADING_EAGER)
 	if err != nil {

@@ -17,7 +17,8 @@ func TestWriteTable_Wording(t *testing.T) {
 		"sim@9       no room; not final": Drain{
 			Clusters: []Drained{{CheckpointID: "sim@9", Waiting: "no room", NotFinal: "late"}},
 		}.WriteTable,
-		"n1    -       -": Restart{Plan: []Assignment{{Guest: "adopted", Node: "n1"}}}.WriteTable,
+		"  operator  took": Operations{[]Operation{{By: "operator operator", Text: "took"}}}.WriteTable,
+		"n1    -       -":  Restart{Plan: []Assignment{{Guest: "adopted", Node: "n1"}}}.WriteTable,
 	} {
 		var got strings.Builder
 		if err := write(&got); err != nil || !strings.Contains(got.String(), want) {
