@@ -28,7 +28,7 @@
 //	sparse      the holes of files in guests, and of their copies
 //	slurm       all that Fermata knows about Slurm
 //	tasks       how a job's tasks lie on its guests, and the srun that starts them there
-//	doctor      the checks of a machine
+//	doctor      the checks of a machine, and of its repository's file system
 //	lab         a complete installation on one machine
 //	monitor     metrics, health checks, traces and systemd's notifications of a process
 //	saveddisk   a disk of a checkpoint, as its guest saw it

@@ -7,10 +7,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"fermata/cmd/internal/config"
 	"fermata/cmd/internal/doctor"
 	"fermata/coordinator/etcdembed/etcdtest"
 	"fermata/protocol/fault"
@@ -187,4 +189,26 @@ func TestCheck_WarnsOfALocalRepositoryOnceThereAreSeveralMachines(t *testing.T) 
 	want("coordinator", "it is local, but 2 nodes have certificates")
 	head.edit(t, "agent.yaml", subnet+"1:7410", "192.0.2.1:7410")
 	want("agent", "it is local, but a coordinator is on another machine")
+}
+
+func TestCheck_KnowsWhenASquashedRootCanUseTheRepository(t *testing.T) {
+	mustrun.Need(t, mustrun.Root, mustrun.NetNS)
+	head, _ := initHead(t)
+	var f config.Coordinator
+	if err := config.Read(head.file("coordinator.yaml"), &f); err != nil {
+		t.Fatal(err)
+	}
+	// Without these capabilities, root has no right to the files of others.
+	const squashed = `; exec setpriv --bounding-set=-dac_override,-dac_read_search --inh-caps=-all "$@"`
+	for _, step := range []struct{ script, want string }{
+		{`chown -R 1234:1234 "$0"`, `(?s)repository +fail! +root is squashed.*--account`},
+		{`chmod 4755 "$0"; chmod o+x "${0%/*}"`, `repository +ok.*\nfile-system .*as user 1234`},
+	} {
+		cmd := exec.Command("unshare", "--net", "sh", "-ec", step.script+squashed, string(f.Repository.Dir),
+			os.Args[0], "coordinator", "--check", "--config", head.file("coordinator.yaml"))
+		cmd.Env = append(os.Environ(), playProgram+"=1")
+		if said, _ := cmd.CombinedOutput(); !regexp.MustCompile(step.want).Match(said) {
+			t.Errorf("after %s:\n%s", step.script, said)
+		}
+	}
 }

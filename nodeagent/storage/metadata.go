@@ -58,7 +58,7 @@ func timeMetadata(ctx context.Context, fsys vfs.FS, dir, node string) (_ *api.Me
 		if err := fsys.Link(first, second); err != nil {
 			return err
 		}
-		return errors.Join(fsys.SyncDir(dir), clean())
+		return errors.Join(fsys.SyncName(second), clean())
 	}
 	times := &api.MetadataTimes{}
 	for _, op := range []struct {

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/imageio/vfs"
+	"fermata/internal/account"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -44,11 +45,19 @@ type Probe struct {
 
 // Run writes a file without a name, reads it, and enters its results into found. It blocks while the file system
 // hangs, and refuses other probes meanwhile. It calls Written only if there is something to read.
-func (p *Prober) Run(ctx context.Context, probe Probe, found *api.StorageProbe) (err error) {
+func (p *Prober) Run(ctx context.Context, probe Probe, found *api.StorageProbe) error {
 	if !p.running.CompareAndSwap(false, true) {
 		return fault.New(fault.Busy, "another probe of the storage has not ended")
 	}
 	defer p.running.Store(false)
+	owner, err := account.Of(probe.Dir) // it could not list a directory that root had made among the packs
+	if err != nil {
+		return err
+	}
+	return owner.Do(func() error { return probe.run(ctx, found) })
+}
+
+func (probe Probe) run(ctx context.Context, found *api.StorageProbe) (err error) {
 	dir := filepath.Join(probe.Dir, "packs") // the file inherits their striping; see imageio/FORMAT.md
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"fermata/imageio/repository"
 	"fermata/imageio/vfs/faultfs"
+	"fermata/internal/account"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/mustrun"
@@ -112,6 +113,19 @@ func TestProber_TimesMetadataOnTheFileSystem(t *testing.T) {
 		t.Errorf("over a quota, found %v: %v", found, err)
 	}
 	wantEmpty(t, dir+"/packs")
+}
+
+func TestProber_UsesTheAccountOfTheRepository(t *testing.T) {
+	mustrun.Need(t, mustrun.Root)
+	probe, packs := probeIn(t, "", "")
+	owner := &account.Account{UID: 1234, GID: 1235}
+	err := errors.Join(os.Chmod(filepath.Dir(probe.Dir), 0o755), owner.Give(probe.Dir), os.Chown(packs, 1234, 1235))
+	if err := errors.Join(err, new(Prober).Run(t.Context(), probe, &api.StorageProbe{})); err != nil {
+		t.Fatal(err)
+	}
+	if err := owner.Do(func() error { _, err := os.ReadDir(filepath.Join(packs, probeDir)); return err }); err != nil {
+		t.Error(err)
+	}
 }
 
 // leaveFile leaves what a probe does whose agent dies.

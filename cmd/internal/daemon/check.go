@@ -16,9 +16,11 @@ import (
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/config"
 	"fermata/cmd/internal/doctor"
+	"fermata/cmd/internal/doctor/storage"
 	"fermata/cmd/internal/render"
 	"fermata/cmd/internal/verb"
 	"fermata/imageio/repository"
+	"fermata/internal/account"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
 	"fermata/protocol/text"
@@ -205,10 +207,14 @@ func tryRepository(ctx context.Context, cfg repository.Config, key config.Key, i
 	case errors.Is(err, repository.ErrKeyMissing):
 		return fault.WithHint(err, "set repository_key_file or repository_key_command")
 	case err != nil:
-		return err
+		return squashed(cfg.Dir, err)
 	}
-	if err := writable(cfg.Dir); err != nil {
-		return err
+	user, err := account.Of(cfg.Dir)
+	if err == nil {
+		err = user.Do(func() error { return writable(cfg.Dir) })
+	}
+	if err != nil {
+		return squashed(cfg.Dir, err)
 	}
 	owner, err := r.Owner(ctx)
 	if errors.Is(err, repository.ErrNotFound) {
@@ -219,6 +225,14 @@ func tryRepository(ctx context.Context, cfg repository.Config, key config.Key, i
 			"%s belongs to another installation, %s", cfg.Dir, owner)
 	}
 	return err
+}
+
+// squashed adds a remedy to an error if a repository has refused root.
+func squashed(dir string, err error) error {
+	if user, _ := account.Of(dir); user != nil || os.Geteuid() != 0 || !errors.Is(err, unix.EACCES) {
+		return err
+	}
+	return fault.WithHint(fmt.Errorf("root is squashed: %w", err), storage.AccountRemedy)
 }
 
 // writable returns a problem unless this user can write to a directory, or create it.

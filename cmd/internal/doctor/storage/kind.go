@@ -12,10 +12,11 @@ import (
 // kind is what a repository gets from a mount.
 type kind struct {
 	verdict
-	name      string
-	shared    bool // other machines can mount it
-	locks     locks
-	quotaTool string // shows the quotas that a client cannot read by itself; empty: it can
+	name           string
+	shared         bool // other machines can mount it
+	squashesOthers bool // this machine exports it, and squashes root
+	locks          locks
+	quotaTool      string // shows the quotas that a client cannot read by itself; empty: it can
 }
 
 // Section 13 of imageio/FORMAT.md explains why a sweep needs caches that are never stale.
@@ -153,7 +154,9 @@ func beegfsSettings(root, file string) map[string]string {
 // local describes a file system that other machines see only if this one exports it.
 func local(m mount, cfg Config) kind {
 	k := kind{name: m.FSType, locks: locks{reach: everywhere}}
-	switch options, exported := exportOf(m, cfg); {
+	options, exported := exportOf(m, cfg)
+	k.squashesOthers = slices.Contains(options, "root_squash") || slices.Contains(options, "all_squash")
+	switch {
 	case slices.Contains(options, "async"):
 		k.warn("export it with sync", `NFS exports it with async, so a "durable" checkpoint can vanish in a crash`)
 	case exported:

@@ -16,12 +16,17 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/cmd/internal/doctor"
+	"fermata/internal/account"
 	"fermata/internal/quota"
 	"fermata/protocol/text"
 )
 
 // answerBudget limits the wait for the file system.
 const answerBudget = 10 * time.Second
+
+// AccountRemedy is the advice for a repository whose file system squashes root.
+const AccountRemedy = "give the repository an account: create it with fermata repo create --account, " +
+	"or use chown -R and chmod 4755"
 
 // Config says what to check.
 type Config struct {
@@ -59,11 +64,12 @@ func Check(ctx context.Context, cfg Config) []doctor.Check {
 
 // observed is what calls of the file system have shown.
 type observed struct {
-	dir        string // without symbolic links
-	err        error  // why the other fields are not all set
-	mountID    uint64 // 0: unknown
-	rootDenied bool   // this process is root, and yet may not write to a directory of the mount
-	lockErr    error  // of a query for locks
+	dir        string           // without symbolic links
+	err        error            // why the other fields are not all set
+	mountID    uint64           // 0: unknown
+	rootDenied bool             // this process is root, and yet may not write to a directory of the mount
+	owner      *account.Account // as whom root uses the repository; nil: as itself
+	lockErr    error            // of a query for locks
 	space      unix.Statfs_t
 	quotas     []quota.Quota
 }
@@ -91,7 +97,13 @@ func observe(dir string) (o observed) {
 		o.err = &os.PathError{Op: "statfs", Path: dir, Err: err}
 		return o
 	}
-	o.lockErr = queryLocks(filepath.Join(dir, "fermata-repository"))
+	if o.owner, o.err = account.Of(dir); o.err != nil {
+		return o
+	}
+	o.err = o.owner.Do(func() error {
+		o.lockErr = queryLocks(filepath.Join(dir, "fermata-repository"))
+		return nil
+	})
 	o.quotas, _ = quota.On(dir) // a directory that may not be read shows none
 	return o
 }
@@ -112,8 +124,14 @@ func judge(cfg Config, m mount, o observed) []doctor.Check {
 	if m.has("ro") {
 		k.fail("mount it with rw; after errors, the kernel's log says why it has become read-only", "it is read-only")
 	}
-	if o.rootDenied && k.shared {
-		k.notes = append(k.notes, "root is squashed")
+	switch {
+	case o.owner != nil:
+		k.notes = append(k.notes, fmt.Sprintf("root uses it as user %d", o.owner.UID))
+	case o.rootDenied && k.shared:
+		k.warn(AccountRemedy, "root is squashed, which works only if it is on all machines")
+	case k.squashesOthers && os.Geteuid() == 0:
+		k.warn(AccountRemedy+"; or export it with no_root_squash",
+			"root is squashed on the machines that mount it, so they cannot use the files of this one")
 	}
 	if o.err != nil {
 		k.warn("check the mount and its servers", "%v", o.err)

@@ -17,6 +17,7 @@ import (
 
 	"fermata/cmd/internal/doctor"
 	"fermata/imageio/vfs/mounttest"
+	"fermata/internal/account"
 	"fermata/internal/quota"
 	"fermata/protocol/mustrun"
 )
@@ -113,6 +114,15 @@ func TestJudge_AcceptsALocalFileSystemForOthersOnlyIfItIsExported(t *testing.T) 
 	}
 }
 
+func TestJudge_WarnsOfAnExportThatSquashesRoot(t *testing.T) {
+	mustrun.Need(t, mustrun.Root)
+	cfg := Config{Dir: "/mnt/repo", Root: t.TempDir()}
+	write(t, cfg.Root+"/var/lib/nfs/etab", "/mnt\t*(rw,sync,wdelay,hide,nocrossmnt,secure,root_squash,no_all_squash)\n")
+	want(t, judgeLine(t, cfg, "xfs /dev/sdb rw"), "file-system warn .*squashed on the machines.*--account")
+	m := mount{&mountinfo.Info{FSType: "xfs", Mountpoint: "/mnt"}}
+	want(t, judge(cfg, m, observed{owner: &account.Account{UID: 7}}), "file-system ok .*as user 7")
+}
+
 func TestRoom_WarnsBeforeAndAtALimit(t *testing.T) {
 	for pattern, q := range map[string]quota.Quota{
 		"ok project 7 uses 1 MiB of 4 MiB ->":       {Bytes: quota.Amount{Used: 1 << 20, Hard: 4 << 20}},
@@ -180,5 +190,5 @@ func TestCheck_AsksTheServer(t *testing.T) {
 	cancel()
 	want(t, Check(over, cfg), "file-system warn by its path, CephFS.*has not answered")
 	close(s.hang)
-	want(t, Check(t.Context(), cfg), "file-system .*root is squashed", `locks warn none \(function not implemented`)
+	want(t, Check(t.Context(), cfg), "file-system warn .*root is squashed", `locks warn none \(function not implemented`)
 }
