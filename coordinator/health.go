@@ -53,7 +53,7 @@ const repositoryLooks = 5 * time.Second
 
 // watchRepository also runs on a standby, whose lost mount would otherwise show only when it has to lead.
 func (c *Coordinator) watchRepository(ctx context.Context) {
-	repowatch.Watch(ctx, c.archive.RecordPath(), repositoryLooks, func(s repowatch.Sight) {
+	repowatch.WatchRoom(ctx, c.archive.RecordPath(), repositoryLooks, func(s repowatch.Sight) {
 		switch c.repository.Store(&s); {
 		case !s.Changed:
 		case s.Problem == "":

@@ -120,11 +120,13 @@ groups:
           runbook: docs/alerts.md#fermatarepositoryunavailable
 
       - alert: FermataRepositoryFull
-        expr: min(fermata_repository_free_bytes / fermata_repository_capacity_bytes) < 0.1
+        expr: |
+          min(fermata_repository_free_bytes / fermata_repository_capacity_bytes) < 0.1
+            or min(fermata_repository_free_files / fermata_repository_capacity_files) < 0.1
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: Only {{ $value | humanizePercentage }} of the file system of the repository is free.
+          summary: Only {{ $value | humanizePercentage }} of the file system or quota of the repository is free.
           runbook: docs/alerts.md#fermatarepositoryfull
 
       - alert: FermataRepositoryNotVerified

@@ -13,6 +13,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -38,18 +39,20 @@ type Archive struct {
 	installation Installation           // immutable
 	log          hclog.Logger
 
-	garbage chan struct{} // buffered 1; see Garbage
+	garbage    chan struct{} // buffered 1; see Garbage
+	awaitsRoom atomic.Bool
 }
 
 // Open opens an existing repository. It never creates one: a missing repository usually
 // means that its file system is not mounted. Open returns when ctx ends, even if the file
 // system does not answer. It refuses the repository of another installation.
 func Open(ctx context.Context, cfg repository.Config, installation Installation, log hclog.Logger) (*Archive, error) {
-	repo, err := open(ctx, cfg)
-	if err != nil {
+	a := &Archive{dir: cfg.Dir, installation: installation, log: log, garbage: make(chan struct{}, 1)}
+	cfg.LeftBare = a.noteGarbage
+	var err error
+	if a.repo, err = open(ctx, cfg); err != nil {
 		return nil, err
 	}
-	a := &Archive{repo: repo, dir: cfg.Dir, installation: installation, log: log, garbage: make(chan struct{}, 1)}
 	ctx, cancel := a.glance(ctx)
 	defer cancel()
 	switch err := a.Own(ctx); {

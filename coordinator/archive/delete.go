@@ -65,7 +65,7 @@ func (a *Archive) GiveUp(ctx context.Context, id round.ID, reason string) error 
 // keepReserve creates the reserve of the repository if it is missing or was used.
 func (a *Archive) keepReserve(ctx context.Context) {
 	if err := a.storage(ctx).KeepReserve(ctx); err != nil {
-		a.log.Warn("cannot keep the reserve of the repository; if the file system fills up, deleting checkpoints may fail", "repository", a.dir, "error", err)
+		a.log.Warn("cannot keep the reserve of the repository; if the file system fills up, restarts may not be able to protect their checkpoints", "repository", a.dir, "error", err)
 	}
 }
 

@@ -38,13 +38,13 @@ func (a *Archive) Size(ctx context.Context) (size Size, err error) {
 	return size, nil
 }
 
-// Space describes the file system of the repository.
+// Space describes the file system of the repository, or its quota.
 type Space struct{ FreeBytes, TotalBytes uint64 }
 
 // WatchSpace reports the space again and again, with a pause in between, until ctx ends. It reports nil if the
 // repository is gone, or its file system fails or hangs.
 func (a *Archive) WatchSpace(ctx context.Context, pause time.Duration, report func(*Space)) {
-	repowatch.Watch(ctx, a.RecordPath(), pause, func(s repowatch.Sight) {
+	repowatch.WatchRoom(ctx, a.RecordPath(), pause, func(s repowatch.Sight) {
 		if s.Problem != "" {
 			report(nil)
 			return

@@ -28,7 +28,12 @@ func (a *Archive) Sweep(ctx context.Context, rounds prune.Rounds) error {
 		a.noteGarbage()
 		return err
 	}
+	a.awaitsRoom.Store(report.Bare)
 	a.keepReserve(ctx)
 	a.log.Info("space of deleted checkpoints freed", "packs", report.Packs, "freed-bytes", report.FreedBytes)
 	return nil
 }
+
+// AwaitsRoom reports whether the latest Sweep has left tombstones that had no room. Another one should follow in a
+// while, because sweeps of older releases stop at those.
+func (a *Archive) AwaitsRoom() bool { return a.awaitsRoom.Load() }

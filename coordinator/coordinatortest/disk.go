@@ -5,6 +5,8 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 
 	"fermata/imageio/vfs"
 )
@@ -15,6 +17,7 @@ import (
 // Concurrency: safe for use by several goroutines.
 type Disk struct {
 	vfs.OS
+	OverQuota atomic.Bool // no byte can be written
 
 	mu     sync.Mutex
 	onLink []LinkFault             // one per call, in order; guarded by mu
@@ -157,6 +160,9 @@ type hastyFile struct {
 func (f hastyFile) Write(p []byte) (int, error) {
 	if err := f.disk.meet(true); err != nil {
 		return 0, err
+	}
+	if f.disk.OverQuota.Load() {
+		return 0, syscall.EDQUOT
 	}
 	return f.File.Write(p)
 }

@@ -35,6 +35,9 @@ func (k *Keeper) Sweep(a *archive.Archive) {
 	}
 	sweep := func(ctx context.Context) (time.Time, error) {
 		worked, err := k.sweep(a)
+		if a.AwaitsRoom() {
+			first = k.Clock.After(firstSweep)
+		}
 		if err == nil || ctx.Err() != nil {
 			reported = ""
 			return time.Now().Add(sweepRest * worked), nil

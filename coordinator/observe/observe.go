@@ -69,6 +69,9 @@ func (o *Observer) Begin(ctx context.Context, op *api.Operation) (context.Contex
 				o.work.achieved(result.Report)
 			}
 		}
+		if t := o.leading.Load(); t != nil {
+			t.repository.ended(op, result, err)
+		}
 		if span != nil && result.Checkpoint != "" {
 			span.SetAttributes(timeline.Checkpoint.String(result.Checkpoint))
 		}

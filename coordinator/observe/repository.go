@@ -30,8 +30,10 @@ var (
 	repositoryUp = &gauge{"fermata_repository_up", "1 if the repository has answered the leader's latest question.", nil}
 	packs        = &gauge{"fermata_repository_packs", "Packs in the repository.", nil}
 	packBytes    = &gauge{"fermata_repository_size_bytes", "Length of all packs.", nil}
-	freeBytes    = &gauge{"fermata_repository_free_bytes", "Free space of the repository's file system.", nil}
-	totalBytes   = &gauge{"fermata_repository_capacity_bytes", "Size of the repository's file system.", nil}
+	freeBytes    = &gauge{"fermata_repository_free_bytes", "Free space of the repository's file system or quota.", nil}
+	totalBytes   = &gauge{"fermata_repository_capacity_bytes", "Size of the repository's file system or quota.", nil}
+	freeFiles    = &gauge{"fermata_repository_free_files", "Files that the repository's quota still allows.", nil}
+	totalFiles   = &gauge{"fermata_repository_capacity_files", "Files that the repository's quota allows.", nil}
 	created      = &gauge{"fermata_repository_created_timestamp_seconds", "When the repository was made.", nil}
 	verified     = &gauge{
 		"fermata_repository_verified_timestamp_seconds",
@@ -46,6 +48,7 @@ type repository struct {
 	changed  bool          // an operation has ended since the latest count began
 	recalled bool          // verified includes the work of earlier leaders
 	verified int64         // in ns since 1970
+	refused  time.Time     // when a quota last refused a checkpoint; zero if one has succeeded since
 }
 
 func (r *repository) update(change func()) {
@@ -106,10 +109,10 @@ func (r *repository) count(a *archive.Archive) func(context.Context) (time.Time,
 
 func (r *repository) collect(s scrape, l Leader) {
 	r.mu.Lock()
-	size, recalled, at := r.size, r.recalled, r.verified
+	size, recalled, at, full := r.size, r.recalled, r.verified, time.Since(r.refused) < refusalLasts
 	r.mu.Unlock()
 	if l.Repository != nil {
-		s.sight(l.Repository.Load())
+		s.sight(l.Repository.Load(), full)
 	}
 	if size != nil {
 		s.add(packs, float64(size.Packs))
@@ -120,13 +123,17 @@ func (r *repository) collect(s scrape, l Leader) {
 	}
 }
 
-func (s scrape) sight(seen *repowatch.Sight) {
+func (s scrape) sight(seen *repowatch.Sight, full bool) {
 	if seen == nil {
 		return
 	}
 	if s.add(repositoryUp, truth(seen.Problem == "")); seen.Problem == "" {
-		s.add(freeBytes, float64(seen.FreeBytes))
+		s.add(freeBytes, float64(seen.FreeBytes)*truth(!full))
 		s.add(totalBytes, float64(seen.TotalBytes))
 		s.add(created, timestamp(seen.Created))
+	}
+	if seen.TotalFiles > 0 {
+		s.add(freeFiles, float64(seen.FreeFiles))
+		s.add(totalFiles, float64(seen.TotalFiles))
 	}
 }

@@ -12,11 +12,19 @@ import (
 )
 
 // Bury replaces the manifest of a checkpoint with a tombstone, so that its epoch is never
-// used again. If the file system is full, it removes the reserve and tries again.
+// used again. If the file system is full, it removes the reserve and tries again. If that
+// does not help, as over a quota, it leaves a bare tombstone.
 //
 // On error: IsFull reports true if there is still no room.
 func (c *Catalog) Bury(ctx context.Context, e manifest.Round) error {
-	return c.withReserve(func() error { return c.bury(ctx, e) })
+	err := c.withReserve(func() error { return c.bury(ctx, e) })
+	if !IsFull(err) {
+		return err
+	}
+	if bareErr := c.buryBare(e); bareErr != nil {
+		return errors.Join(err, bareErr)
+	}
+	return nil
 }
 
 func (c *Catalog) bury(ctx context.Context, e manifest.Round) error {
@@ -27,11 +35,15 @@ func (c *Catalog) bury(ctx context.Context, e manifest.Round) error {
 	if err != nil {
 		return err
 	}
-	token, err := c.files.Names.Token()
-	if err != nil {
+	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := ctx.Err(); err != nil {
+	return c.replaceOutcome(e, func() error { return c.writeTombstone(e, data) }, c.isBuried(e, len(data)))
+}
+
+func (c *Catalog) writeTombstone(e manifest.Round, data []byte) error {
+	token, err := c.files.Names.Token()
+	if err != nil {
 		return err
 	}
 	dir := c.clusterDir(e.Cluster)

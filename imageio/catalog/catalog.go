@@ -26,6 +26,8 @@ var (
 //
 // Concurrency: all methods may be called from any goroutine.
 type Catalog struct {
+	LeftBare func() // immutable; unless nil, it is called after each bare tombstone
+
 	files *durable.Dir     // immutable
 	packs *packstore.Store // immutable
 }

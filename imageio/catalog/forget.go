@@ -151,7 +151,7 @@ func (f *forgetting) isSpare(e manifest.Round) bool {
 		return false
 	}
 	rec, _ := f.ReadOutcome(e) // first, because an old manifest may be deleted at any moment
-	return rec.Outcome.isTombstone() && f.isOld(f.outcomePath(e))
+	return rec.Outcome.isTombstone() && !rec.bare && f.isOld(f.outcomePath(e))
 }
 
 func (f *forgetting) isOld(path string) bool {

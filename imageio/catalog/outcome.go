@@ -10,6 +10,7 @@ import (
 	"fermata/imageio/damage"
 	"fermata/imageio/durable"
 	"fermata/imageio/manifest"
+	"fermata/imageio/packstore"
 )
 
 // Outcome is how a round ended.
@@ -43,7 +44,8 @@ func (o Outcome) isTombstone() bool { return o == OutcomeAborted || o == Outcome
 type Record struct {
 	Outcome  Outcome
 	Manifest *manifest.Manifest // nil unless Outcome is OutcomeCommitted
-	raw      []byte             // the record as it was encoded
+	raw      []byte             // the record as it was encoded; nil if it is bare
+	bare     bool               // it stands in for a tombstone that had no room
 }
 
 // ReadOutcome reads the outcome record of an epoch. If there is no record, it returns
@@ -51,6 +53,20 @@ type Record struct {
 //
 // On error: damage, ErrNewerFormat, or the error of the file system.
 func (c *Catalog) ReadOutcome(e manifest.Round) (Record, error) {
+	rec, err := c.readRecord(e)
+	if !errors.Is(err, damage.ErrCorrupt) {
+		return rec, err
+	}
+	switch outcome, err := c.readBare(e); {
+	case err != nil:
+		return Record{}, fmt.Errorf("%s: %w", outcomeContext(e), err)
+	case outcome != OutcomeNone:
+		return Record{Outcome: outcome, bare: true}, nil
+	}
+	return c.readRecord(e) // a sweep may have completed a bare tombstone meanwhile
+}
+
+func (c *Catalog) readRecord(e manifest.Round) (Record, error) {
 	data, err := c.files.Read(c.outcomePath(e), outcomeContext(e), manifest.MaxRecordLen())
 	if errors.Is(err, fs.ErrNotExist) {
 		return Record{}, nil
@@ -118,13 +134,33 @@ func (c *Catalog) Commit(ctx context.Context, m *manifest.Manifest) error {
 	return nil
 }
 
-// Abort decides that an epoch has no checkpoint. Aborting again succeeds.
+// Abort decides that an epoch has no checkpoint. Aborting again succeeds. If there is no
+// room for a tombstone, it leaves a bare one.
 //
 // On error: ErrOutcomeDecided if there is or was a checkpoint; ErrMaybeRecorded as for
 // Commit.
 func (c *Catalog) Abort(ctx context.Context, cluster string, epoch uint64, reason string) error {
 	e := manifest.Round{Cluster: cluster, Epoch: epoch}
-	data, err := manifest.EncodeTombstone(manifest.Tombstone{Cluster: cluster, Epoch: epoch, Verdict: manifest.Aborted, Reason: reason})
+	return c.orAbortBare(e, c.abort(ctx, e, reason))
+}
+
+// orAbortBare returns err, the result of an abort, unless that says that there was no room.
+func (c *Catalog) orAbortBare(e manifest.Round, err error) error {
+	if !IsFull(err) || errors.Is(err, durable.ErrMaybeRecorded) { // a bare tombstone is linked, too
+		return err
+	}
+	bareErr := c.withReserve(func() error { return c.abortBare(e) })
+	switch {
+	case bareErr == nil:
+		return nil
+	case errors.Is(bareErr, ErrOutcomeDecided), errors.Is(bareErr, durable.ErrMaybeRecorded):
+		return fmt.Errorf("abort %s: %w", e, bareErr)
+	}
+	return err
+}
+
+func (c *Catalog) abort(ctx context.Context, e manifest.Round, reason string) error {
+	data, err := manifest.EncodeTombstone(manifest.Tombstone{Cluster: e.Cluster, Epoch: e.Epoch, Verdict: manifest.Aborted, Reason: reason})
 	if err != nil {
 		return fmt.Errorf("abort: %w", err)
 	}
@@ -132,16 +168,37 @@ func (c *Catalog) Abort(ctx context.Context, cluster string, epoch uint64, reaso
 	if err := c.decide(ctx, e, data, same, func() error { return nil }); err != nil {
 		return fmt.Errorf("abort %s: %w", e, err)
 	}
-	if epoch%summariseFrom == 0 { // no sweep follows rounds that keep failing
-		_ = c.summarise(cluster) // it only saves work
+	if e.Epoch%summariseFrom == 0 { // no sweep follows rounds that keep failing
+		_ = c.summarise(e.Cluster) // it only saves work
 	}
 	return nil
 }
 
 // GiveUp is like Abort, for a round whose packs the caller is about to free. If they have filled the
-// file system, it uses the reserve.
+// file system, it uses the reserve. If not even a bare tombstone has room, it removes the round's
+// unfinished packs, on which nothing relies, and tries again.
 func (c *Catalog) GiveUp(ctx context.Context, e manifest.Round, reason string) error {
-	return c.withReserve(func() error { return c.Abort(ctx, e.Cluster, e.Epoch, reason) })
+	err := c.orAbortBare(e, c.withReserve(func() error { return c.abort(ctx, e, reason) }))
+	if IsFull(err) && c.removeUnfinished(ctx, e) {
+		return c.Abort(ctx, e.Cluster, e.Epoch, reason)
+	}
+	return err
+}
+
+// removeUnfinished reports whether it has removed an unfinished pack of a round.
+func (c *Catalog) removeUnfinished(ctx context.Context, e manifest.Round) (some bool) {
+	w, err := c.packs.Withdraw()
+	if err != nil {
+		return false
+	}
+	files, _ := c.packs.List(ctx) // the caller has an error to report
+	for _, f := range files {
+		if f.State == packstore.Unfinished && f.Round == e {
+			removed, _ := w.RemoveFile(f)
+			some = some || removed
+		}
+	}
+	return some
 }
 
 // decide gives an epoch the outcome in data unless it has one. It calls check first. If an

@@ -1,6 +1,7 @@
 package catalog
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,7 +10,6 @@ import (
 	"slices"
 
 	"fermata/imageio/damage"
-	"fermata/imageio/durable"
 	"fermata/imageio/manifest"
 )
 
@@ -31,10 +31,11 @@ func (c *Catalog) Reinstate(ctx context.Context, m *manifest.Manifest) error {
 	case rec.Outcome == OutcomeAborted:
 		return &DecidedError{Cluster: e.Cluster, Epoch: e.Epoch, Outcome: rec.Outcome}
 	}
-	data, err := manifest.Encode(m)
-	if err == nil {
-		data, err = c.files.Seal(outcomeContext(e), data)
+	record, err := manifest.Encode(m)
+	if err != nil {
+		return err
 	}
+	data, err := c.files.Seal(outcomeContext(e), record)
 	if err == nil {
 		err = c.packs.Require(ctx, m.Packs)
 	}
@@ -42,7 +43,10 @@ func (c *Catalog) Reinstate(ctx context.Context, m *manifest.Manifest) error {
 		err = c.markReplaced(e)
 	}
 	if err == nil {
-		err = c.writeBeside(e, c.outcomePath(e), data)
+		err = c.replaceOutcome(e, func() error { return c.writeBeside(e, c.outcomePath(e), data) }, func() (bool, error) {
+			rec, err := c.ReadOutcome(e)
+			return bytes.Equal(rec.raw, record), err
+		})
 	}
 	if err != nil {
 		return err
@@ -83,8 +87,7 @@ func (c *Catalog) writeBeside(e manifest.Round, path string, data []byte) (err e
 		if token, err = c.files.Names.Token(); err != nil {
 			return err
 		}
-		temp := fmt.Sprintf(".%0*d.%s%s", epochDigits, e.Epoch, token, durable.TempSuffix)
-		if err = c.files.Write(filepath.Join(c.clusterDir(e.Cluster), temp), path, data); !errors.Is(err, fs.ErrNotExist) {
+		if err = c.files.Write(c.tempPath(e, token), path, data); !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}

@@ -52,7 +52,7 @@ func (c *Catalog) summarise(cluster string) error {
 		_, tombstone := slices.BinarySearch(l.spent, epoch)
 		if !tombstone {
 			rec, _ := c.ReadOutcome(manifest.Round{Cluster: cluster, Epoch: epoch}) // what cannot be read is none
-			tombstone = rec.Outcome.isTombstone()
+			tombstone = rec.Outcome.isTombstone() && !rec.bare                      // sweeps must find those
 		}
 		if tombstone && !inSeries {
 			wanted = append(wanted, summary{low: epoch})

@@ -284,8 +284,7 @@ func (p *Plan) planCompaction(ctx context.Context, live []pack.ID, without map[m
 // ErrPackMissing, as beside a sweep; the next round succeeds. A restart that holds a deleted
 // checkpoint can finish reading it, and a later sweep frees its packs.
 //
-// Execute works on a full file system: steps that need no room come first, and tombstones
-// may use the room of the reserve.
+// Execute works on a full file system and over a quota: steps that need no room come first.
 //
 // On error: the report says what was done. Call Execute again to do the rest.
 func (p *Plan) Execute(ctx context.Context) (Report, error) {

@@ -27,6 +27,9 @@ type SweepReport struct {
 	InFlight []Round
 	// Unknown names the packs that were kept because their rounds cannot be determined.
 	Unknown []string
+	// Bare says that tombstones are still waiting for room. Until a later sweep has completed
+	// them, those of older releases stop.
+	Bare bool
 }
 
 // Round names a round in flight.
@@ -120,7 +123,12 @@ func (s *sweep) run(ctx context.Context) error {
 	for _, e := range s.view.Claimers() {
 		s.noteInFlight(e)
 	}
-	return errors.Join(s.r.RemoveStale(s.view), s.withdrawal.Sync())
+	if err := errors.Join(s.r.RemoveStale(s.view), s.withdrawal.Sync()); err != nil {
+		return err
+	}
+	complete, err := s.r.CompleteTombstones(ctx, s.view)
+	s.report.Bare = !complete
+	return err
 }
 
 // condemn takes the packs that nothing needs out of use, so that no further round can rely
@@ -152,6 +160,9 @@ func (s *sweep) condemn(ctx context.Context, files []packstore.File) error {
 			return err
 		}
 		taken, err := s.withdrawal.Condemn(f)
+		if catalog.IsFull(err) {
+			continue // its directory cannot grow for the longer name; the others make room for the next sweep
+		}
 		if err != nil {
 			return err
 		}
@@ -264,7 +275,9 @@ func (s *sweep) finishMoves(files []packstore.File) error {
 		}
 		freed, err := s.r.Packs.SettleMove(f.ID, f.To)
 		s.report.FreedBytes += uint64(freed)
-		errs = append(errs, err)
+		if !catalog.IsFull(err) { // the old bytes stay until there is room for an empty file
+			errs = append(errs, err)
+		}
 	}
 	return errors.Join(errs...)
 }

@@ -101,6 +101,9 @@ type Config struct {
 	// set striping hints, which the directories below inherit.
 	PrepareDir func(ctx context.Context, dir string) error
 
+	// LeftBare, unless nil, is called when a tombstone had no room. A sweep should follow. It must not block.
+	LeftBare func()
+
 	// Key encrypts a repository that Create makes. Open needs the same key, or another one
 	// that AddKey has added. Nil: the repository is not encrypted.
 	Key *seal.Key
@@ -232,6 +235,7 @@ func (r *Repository) lookIn(files *durable.Dir) {
 	r.Packs = packstore.New(files, r.id, r.cfg.Workers, r.cfg.Bases)
 	r.Packs.Tier = r.cfg.TierDir
 	r.Catalog = catalog.New(files, r.Packs)
+	r.LeftBare = r.cfg.LeftBare
 }
 
 // over returns the repository's files on fsys. Their operations fail with ErrAway if the

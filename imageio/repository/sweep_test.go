@@ -307,7 +307,7 @@ func TestDelete_FailsAfterASweep(t *testing.T) {
 	}
 	want := bytesIn(t, fsys, packsDir(r)) - before
 	fsys.Inject(func(op crashfs.Op) error {
-		if op.Kind == "create" {
+		if op.Kind == "create" || op.Kind == "truncate" {
 			return syscall.ENOSPC
 		}
 		return nil

@@ -23,7 +23,8 @@ const patience = 15 * time.Second
 type Sight struct {
 	Problem               string    // why the repository cannot be used; the other fields are set if this is empty
 	Created               time.Time // of the repository
-	FreeBytes, TotalBytes uint64    // of its file system
+	FreeBytes, TotalBytes uint64    // of its file system, or of a quota; see WatchRoom
+	FreeFiles, TotalFiles uint64    // of a quota; 0 without one
 
 	Changed bool // Problem is not that of the look before, or, at first, not empty
 }
@@ -81,7 +82,13 @@ func look(record string) Sight {
 	return Sight{Created: info.ModTime(), FreeBytes: st.Bavail * block, TotalBytes: st.Blocks * block}
 }
 
+// packsName is a directory that is made with a repository, and that an empty mount point lacks.
+const packsName = "packs"
+
 // Missing is the problem of a directory that lacks the repository which it should have.
 func Missing(dir string) string {
+	if _, err := os.Lstat(filepath.Join(dir, packsName)); err == nil {
+		return fmt.Sprintf("the repository in %s has lost its record, as in a purge; run fermata repo repair", dir)
+	}
 	return fmt.Sprintf("there is no repository in %s; is its file system mounted?", dir)
 }

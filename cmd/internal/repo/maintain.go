@@ -243,7 +243,7 @@ succeeds. The data that a running restart reads is kept until a later prune.
 The repository stores data in files called packs. Data is live if a checkpoint
 needs it. Prune deletes packs without live data, and rewrites packs whose live
 fraction is below --compact-below (0 turns this off). Deleting works on a full
-file system; rewriting needs some free space.
+file system and over a quota; rewriting needs some free space.
 
 Each deleted checkpoint leaves a small file, a tombstone. --forget-after removes
 those older than AGE in all clusters, and the directories of finished jobs. Do
@@ -311,7 +311,7 @@ not import or copy into the repository meanwhile.`,
 // keepReserve creates the repository's reserve again, which a deletion may have used.
 func (o *operator) keepReserve(ctx context.Context, r *repository.Repository) {
 	if r.KeepReserve(ctx) != nil {
-		o.Env.Notice("warning: the file system has no room for the repository's reserve, which prune needs when the file system is full")
+		o.Env.Notice("warning: the file system has no room for the repository's reserve, which restarts need when the file system is full")
 	}
 }
 
