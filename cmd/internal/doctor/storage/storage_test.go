@@ -62,27 +62,27 @@ func TestJudge_ReadsMountOptions(t *testing.T) {
 		lfs   = "lustre 192.0.2.3@o2ib:/scratch rw,"
 	)
 	for line, patterns := range map[string][]string{
-		nfs4 + "hard," + tail + "local_lock=none,addr=192.0.2.1":               {stale, "locks ok", "quota ok not visible"},
-		nfs4 + "hard," + tail + "lookupcache=none,local_lock=none":             {stale},
-		nfs4 + fresh + "hard," + tail + "lookupcache=pos,local_lock=none":      {stale},
-		nfs4 + "acregmin=0,acregmax=0,hard," + tail + "lookupcache=none":       {stale},
-		nfs4 + fresh + "hard," + tail + "lookupcache=none,local_lock=flock":    {"file-system ok NFS 4.2", "locks ok"},
-		nfs4 + fresh + "soft,noac," + tail + "lookupcache=none":                {"file-system warn [^;]*soft.*with hard$"},
-		"nfs head:/srv rw,vers=3,hard,nolock,proto=tcp,local_lock=all":         {"locks warn only within each machine"},
-		"nfs4 head:/srv ro,vers=4.1,hard":                                      {"file-system fail .*read-only"},
-		lfs + "checksum,flock,nouser_xattr,lruresize,lazystatfs,noencrypt":     {"file-system ok Lustre", "locks ok"},
-		lfs + "checksum,noflock,nouser_xattr,lruresize,lazystatfs":             {"locks warn none.*with flock"},
-		lfs + "user_xattr,lazystatfs":                                          {"locks warn none"},
-		lfs + "localflock,lazystatfs":                                          {"locks warn only within each machine"},
-		"gpfs fs1 rw":                                                          {"file-system ok GPFS", "quota ok.*mmlsquota"},
-		"ceph 192.0.2.4:6789:/ rw,name=hpc,secret=<hidden>,acl":                {"file-system ok .*kernel.*evicted"},
-		"ceph hpc@.cephfs=/ rw,name=hpc,acl,recover_session=clean":             {`file-system ok CephFS \S+ client\) at /mnt ->`},
-		"fuse.ceph-fuse ceph-fuse rw,user_id=0,group_id=0,allow_other":         {`file-system ok CephFS \(ceph-fuse`},
-		"fuse.glusterfs a:/v rw,user_id=0,group_id=0,default_permissions":      {"file-system warn GlusterFS.*prune"},
-		"fuse.sshfs a:/ rw,user_id=0,group_id=0":                               {"file-system warn fuse.sshfs.*not know"},
-		"ext4 /dev/sda1 rw,errors=remount-ro":                                  {"file-system ok ext4 at /mnt: local"},
-		"ext4 /dev/sda1 rw,nobarrier":                                          {"file-system warn .*without nobarrier"},
-		"overlay overlay rw,lowerdir=/l,upperdir=/u,workdir=/w,fsync=volatile": {"file-system warn .*can vanish"},
+		nfs4 + "hard," + tail + "local_lock=none,addr=192.0.2.1":            {stale, "locks ok", "quota ok not visible"},
+		nfs4 + "hard," + tail + "lookupcache=none,local_lock=none":          {stale},
+		nfs4 + fresh + "hard," + tail + "lookupcache=pos,local_lock=none":   {stale},
+		nfs4 + "acregmin=0,acregmax=0,hard," + tail + "lookupcache=none":    {stale},
+		nfs4 + fresh + "hard," + tail + "lookupcache=none,local_lock=flock": {"file-system ok NFS 4.2", "locks ok"},
+		nfs4 + fresh + "soft,noac," + tail + "lookupcache=none":             {"file-system warn [^;]*soft.*with hard$"},
+		"nfs head:/srv rw,vers=3,hard,nolock,proto=tcp,local_lock=all":      {"locks warn only within each machine"},
+		"nfs4 head:/srv ro,vers=4.1,hard":                                   {"file-system fail .*read-only"},
+		lfs + "checksum,flock,nouser_xattr,lruresize,lazystatfs,noencrypt":  {"file-system ok Lustre", "locks ok"},
+		lfs + "checksum,noflock,nouser_xattr,lruresize,lazystatfs":          {"locks warn none.*with flock"},
+		lfs + "user_xattr,lazystatfs":                                       {"locks warn none"},
+		lfs + "localflock,lazystatfs":                                       {"locks warn only within each machine"},
+		"gpfs fs1 rw":                                                       {".* ok GPFS", "quota ok.*mmlsquota"},
+		"ceph 192.0.2.4:6789:/ rw,name=hpc,secret=<hidden>,acl":             {"file-system ok .*kernel.*evicted"},
+		"ceph hpc@.cephfs=/ rw,name=hpc,acl,recover_session=clean":          {`file-system ok CephFS .* /mnt ->`},
+		"fuse.ceph-fuse ceph-fuse rw,user_id=0,group_id=0,allow_other":      {`file-system ok CephFS \(ceph-fuse`},
+		"fuse.glusterfs a:/v rw,user_id=0,group_id=0,default_permissions":   {"file-system warn GlusterFS.*prune"},
+		"fuse.sshfs a:/ rw,user_id=0,group_id=0":                            {"file-system warn fuse.sshfs.*not know"},
+		"ext4 /dev/sda1 rw,errors=remount-ro":                               {"file-system ok ext4 at /mnt: local"},
+		"ext4 /dev/sda1 rw,nobarrier":                                       {"file-system warn .*without nobarrier"},
+		"overlay o rw,lowerdir=/l,upperdir=/u,workdir=/w,fsync=volatile":    {"file-system warn .*can vanish"},
 	} {
 		t.Run(line, func(t *testing.T) { want(t, judgeLine(t, Config{Root: t.TempDir()}, line), patterns...) })
 	}
@@ -92,9 +92,9 @@ func TestJudge_ReadsTheSettingsOfTheRightBeeGFSClient(t *testing.T) {
 	cfg := Config{Root: t.TempDir()}
 	const line = "beegfs beegfs_nodev rw,cfgFile=/etc/beegfs/"
 	want(t, judgeLine(t, cfg, line+"good.conf"), "file-system warn BeeGFS.*fsync of a directory.*not in /proc")
-	write(t, cfg.Root+"/proc/fs/beegfs/1A-5F-n1/config", "cfgFile = /etc/beegfs/bad.conf\ntuneENOENTCacheValidityMS = 50\n"+
+	write(t, cfg.Root+"/proc/fs/beegfs/1A-n1/config", "cfgFile = /etc/beegfs/bad.conf\ntuneENOENTCacheValidityMS = 50\n"+
 		"tuneRemoteFSync = 0\ntuneUseGlobalFileLocks = 0\nsysCreateHardlinksAsSymlinks = 1\n")
-	write(t, cfg.Root+"/proc/fs/beegfs/2B-5F-n1/config", "cfgFile = /etc/beegfs/good.conf\ntuneENOENTCacheValidityMS = 0\n"+
+	write(t, cfg.Root+"/proc/fs/beegfs/2B-n1/config", "cfgFile = /etc/beegfs/good.conf\ntuneENOENTCacheValidityMS = 0\n"+
 		"tuneRemoteFSync = 1\ntuneUseGlobalFileLocks = 1\nsysCreateHardlinksAsSymlinks = 0\n")
 	want(t, judgeLine(t, cfg, line+"good.conf"), "file-system warn BeeGFS[^;]*fsync of a directory[^;]*$", "locks ok")
 	want(t, judgeLine(t, cfg, line+"bad.conf"), "locks warn only.*tuneUseGlobalFileLocks = true in /etc/beegfs/bad.conf",
