@@ -138,18 +138,21 @@ func (c *Catalog) UnlessDeleted(e manifest.Round, err error) error {
 // recentEpochs is how many epochs Previous tries before it lists the directory, which has all tombstones.
 const recentEpochs = 4
 
-// Previous returns the newest manifest before a round that can be read, or nil.
+// Previous returns the newest manifest before a round that can be read, or nil. An outage (IsOutage) is an error.
 func (c *Catalog) Previous(e manifest.Round) (*manifest.Manifest, error) {
 	if err := manifest.ValidCluster(e.Cluster); err != nil {
 		return nil, err
 	}
-	at := func(epoch uint64) *manifest.Manifest {
-		rec, _ := c.ReadOutcome(manifest.Round{Cluster: e.Cluster, Epoch: epoch})
-		return rec.Manifest
+	at := func(epoch uint64) (*manifest.Manifest, error) {
+		rec, err := c.ReadOutcome(manifest.Round{Cluster: e.Cluster, Epoch: epoch})
+		if IsOutage(err) {
+			return nil, err
+		}
+		return rec.Manifest, nil
 	}
 	for back := uint64(1); back <= recentEpochs && back < e.Epoch; back++ {
-		if m := at(e.Epoch - back); m != nil {
-			return m, nil
+		if m, err := at(e.Epoch - back); m != nil || err != nil {
+			return m, err
 		}
 	}
 	l, err := c.list(e.Cluster)
@@ -160,11 +163,17 @@ func (c *Catalog) Previous(e manifest.Round) (*manifest.Manifest, error) {
 		if epoch >= e.Epoch {
 			continue
 		}
-		if m := at(epoch); m != nil {
-			return m, nil
+		if m, err := at(epoch); m != nil || err != nil {
+			return m, err
 		}
 	}
 	return nil, nil
+}
+
+// OutcomeSize returns the length of the file with the outcome of a round.
+func (c *Catalog) OutcomeSize(e manifest.Round) (int64, error) {
+	info, err := c.files.FS.Stat(c.outcomePath(e))
+	return info.Size, err
 }
 
 // LastEpoch returns the highest epoch that has an outcome, or 0 if none has. Deleted and

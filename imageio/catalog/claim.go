@@ -32,8 +32,8 @@ type claim struct {
 // because no node of a cluster makes them.
 const Copier = "copy"
 
-// maxClaimBody has room for 1.5 million packs, which hold 100 TiB at the default size.
-const maxClaimBody = 64 << 20
+// maxClaimBody has room for all packs of a manifest.
+const maxClaimBody = manifest.MaxBodyBytes
 
 func claimKind() frame.Kind {
 	return frame.Kind{Name: "claim", Magic: [8]byte{'F', 'M', 'P', 'C', 'L', 'A', 'I', 'M'}, Version: 1, MaxBody: maxClaimBody}
@@ -41,27 +41,42 @@ func claimKind() frame.Kind {
 
 // Claim protects packs from all sweeps until a round has an outcome.
 func (c *Catalog) Claim(e manifest.Round, node string, packs []string) error {
+	_, err := c.NewClaim(e, node, packs)
+	return err
+}
+
+// NewClaim is like Claim, and returns a name for DropClaims.
+func (c *Catalog) NewClaim(e manifest.Round, node string, packs []string) (name string, _ error) {
 	body, err := json.Marshal(claim{Cluster: e.Cluster, Epoch: e.Epoch, Node: node, Packs: packs})
 	if err != nil {
-		return err
+		return "", err
 	}
 	data, err := claimKind().Encode(body)
 	if err == nil {
 		data, err = c.files.Seal(claimContext(e), data)
 	}
 	if err != nil {
-		return err
+		return "", err
 	}
 	token, err := c.files.Names.Token()
 	if err != nil {
-		return err
+		return "", err
 	}
 	dir := c.claimDir(e.Cluster)
 	if err := c.files.Ensure(dir); err != nil {
-		return err
+		return "", err
 	}
-	name := filepath.Join(dir, fmt.Sprintf("%0*d.%s%s", epochDigits, e.Epoch, token, claimSuffix))
-	return c.files.Write(name+durable.TempSuffix, name, data)
+	name = filepath.Join(dir, fmt.Sprintf("%0*d.%s%s", epochDigits, e.Epoch, token, claimSuffix))
+	return name, c.files.Write(name+durable.TempSuffix, name, data)
+}
+
+// DropClaims removes claims, so that they do not pile up while nobody sweeps. A sweep removes those that remain.
+//
+// Preconditions: their round has an outcome, and that is durable.
+func (c *Catalog) DropClaims(names []string) {
+	for _, name := range names {
+		_ = c.files.Unguarded().Remove(name)
+	}
 }
 
 // HasClaim reports whether a round has a claim, or has begun to write one.

@@ -1,7 +1,6 @@
 package catalog
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -121,17 +120,7 @@ func decodeOutcome(e manifest.Round, data []byte) (Record, error) {
 // After ErrMaybeRecorded the outcome is unknown: call Outcome, or call Commit again. After
 // any other error nothing was recorded, and nothing will be.
 func (c *Catalog) Commit(ctx context.Context, m *manifest.Manifest) error {
-	data, err := manifest.Encode(m)
-	if err != nil {
-		return fmt.Errorf("commit: %w", err)
-	}
-	e := m.Round()
-	same := func(rec Record) bool { return bytes.Equal(rec.raw, data) }
-	check := func() error { return c.packs.Require(ctx, m.Packs) }
-	if err := c.decide(ctx, e, data, same, check); err != nil {
-		return fmt.Errorf("commit %s: %w", e, err)
-	}
-	return nil
+	return c.CommitChecking(ctx, m, m.Packs)
 }
 
 // Abort decides that an epoch has no checkpoint. Aborting again succeeds. If there is no

@@ -10,10 +10,9 @@ import (
 	"fermata/imageio/frame"
 )
 
-// MaxBodyBytes limits the memory that a manifest can make a reader allocate. A
-// manifest with a thousand guests of ten objects each, 256 KiB of opaque
-// fields in all and 400,000 packs is smaller than 20 MiB.
-const MaxBodyBytes = 64 << 20
+// MaxBodyBytes limits the memory that a manifest can make a reader allocate. That of 10,000 guests with 16 GiB of
+// data each takes about half of it.
+const MaxBodyBytes = 256 << 20
 
 const maxTombstoneBody = 16 << 10
 

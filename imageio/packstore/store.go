@@ -120,32 +120,6 @@ func (s *Store) Size(id pack.ID) (int64, error) {
 	return info.Size, err
 }
 
-// Require checks that new rounds can rely on packs. It takes back those that are condemned, but still whole.
-//
-// On error: ErrPackMissing.
-func (s *Store) Require(ctx context.Context, names []string) error {
-	ids, err := ParseIDs(names)
-	if err != nil {
-		return err
-	}
-	for _, id := range ids {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		_, err := s.Size(id)
-		if errors.Is(err, fs.ErrNotExist) {
-			err = s.takeBack(id)
-		}
-		if errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("%s: %w", pack.Name(id), ErrPackMissing)
-		}
-		if err != nil {
-			return fmt.Errorf("%s: %w", pack.Name(id), err)
-		}
-	}
-	return nil
-}
-
 // ParseIDs parses the IDs of packs, as a manifest lists them.
 func ParseIDs(names []string) ([]pack.ID, error) {
 	ids := make([]pack.ID, len(names))

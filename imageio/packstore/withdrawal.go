@@ -123,7 +123,7 @@ func (s *Store) takeBack(id pack.ID) error {
 		}
 		err = s.files.FS.Rename(filepath.Join(s.shard(id), names[i]), s.path(id))
 		if err == nil {
-			return s.files.FS.SyncDir(s.shard(id))
+			return s.files.FS.SyncName(s.path(id))
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
 			return err

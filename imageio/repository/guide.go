@@ -2,7 +2,12 @@ package repository
 
 import (
 	"context"
+	"fmt"
+	"strconv"
+	"strings"
 
+	"fermata/imageio/catalog"
+	"fermata/imageio/manifest"
 	"fermata/imageio/object"
 	"fermata/imageio/tree"
 )
@@ -52,6 +57,31 @@ func (r *Repository) NewGuidedReader(packs []string) (*Reader, error) {
 		return nil, err
 	}
 	return &Reader{objects}, nil
+}
+
+// NewPartReader is NewGuidedReader for some of the packs of a checkpoint, which is named as CLUSTER@EPOCH. The Reader
+// looks at the others only for an object that it cannot read in these. Without a name, there are no others.
+func (r *Repository) NewPartReader(packs []string, checkpoint string) (*Reader, error) {
+	rd, err := r.NewGuidedReader(packs)
+	if err != nil || checkpoint == "" {
+		return rd, err
+	}
+	cluster, digits, _ := strings.Cut(checkpoint, "@")
+	epoch, err := strconv.ParseUint(digits, 10, 64)
+	if err != nil || manifest.ValidCluster(cluster) != nil {
+		return nil, fmt.Errorf("%q names no checkpoint", checkpoint)
+	}
+	rd.objects.Widen(func() ([]string, error) {
+		rec, err := r.ReadOutcome(manifest.Round{Cluster: cluster, Epoch: epoch})
+		if catalog.IsOutage(err) {
+			return nil, err
+		}
+		if rec.Manifest == nil { // it has been deleted meanwhile
+			return nil, nil
+		}
+		return rec.Manifest.Packs, nil
+	})
+	return rd, nil
 }
 
 // Inherit spares a new Reader of NewGuidedReader the trailers that an earlier one with the same packs has read. Nobody

@@ -19,6 +19,9 @@ type Included struct {
 	packs tree.PackSet
 }
 
+// Guide returns the text of a tree.Guide to those packs, or "" for the zero value.
+func (in Included) Guide() string { return guideTo(in.packs) }
+
 // Include makes an image that the repository has a part of the round, as if it had been put. It
 // reads the image's tree, but none of its pages. It reads nothing at all if before is an earlier
 // result for this image, and the packs are still there. Otherwise it calls found, unless that is

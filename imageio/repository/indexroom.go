@@ -4,10 +4,10 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"fermata/imageio/index"
 	"fermata/imageio/pack"
+	"fermata/imageio/vfs"
 )
 
 // indexRoom bounds the memory of the deduplication index. Packs of other processes are added
@@ -24,9 +24,8 @@ type indexRoom struct {
 	learning int             // guarded by mu; objects being added, some of which the index counts already
 	declined map[pack.ID]int // guarded by mu; numbers of objects of the packs that did not fit
 
-	// extras are the packs in the index that no round has used or asked for; guarded by mu.
-	extras   map[pack.ID]bool
-	nextPart atomic.Int64 // where the next listing of packs begins
+	stocks  stocks     // say which packs are worth their room
+	hanging vfs.Bounds // see Repository.hasty
 }
 
 func newIndexRoom(bytes int64) *indexRoom {
@@ -34,7 +33,7 @@ func newIndexRoom(bytes int64) *indexRoom {
 	if bytes > 0 {
 		limit = max(1, limit)
 	}
-	m := &indexRoom{limit: limit, declined: map[pack.ID]int{}, extras: map[pack.ID]bool{}}
+	m := &indexRoom{limit: limit, declined: map[pack.ID]int{}}
 	m.learnt = sync.NewCond(&m.mu)
 	return m
 }
@@ -89,45 +88,11 @@ func (m *indexRoom) anyDeclined(ids []pack.ID) bool {
 	return slices.ContainsFunc(ids, func(id pack.ID) bool { return m.declined[id] > 0 })
 }
 
-func (m *indexRoom) addExtra(id pack.ID) {
+// forgetDeclined forgets the declined packs that do not matter any more.
+func (m *indexRoom) forgetDeclined(matters func(pack.ID) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.extras[id] = true
-}
-
-// adopt notes that a round uses packs, so that they are no extras.
-func (m *indexRoom) adopt(ids []pack.ID) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, id := range ids {
-		delete(m.extras, id)
-	}
-}
-
-func (m *indexRoom) extraCount() int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return len(m.extras)
-}
-
-// takeExtras returns the extras, which the caller removes from the index.
-func (m *indexRoom) takeExtras() []pack.ID {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	defer clear(m.extras)
-	return slices.Collect(maps.Keys(m.extras))
-}
-
-// forget forgets declined packs and extras that are not known to be usable.
-func (m *indexRoom) forget(usable map[pack.ID]bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for id := range m.declined {
-		if !usable[id] {
-			delete(m.declined, id)
-		}
-	}
-	maps.DeleteFunc(m.extras, func(id pack.ID, _ bool) bool { return !usable[id] })
+	maps.DeleteFunc(m.declined, func(id pack.ID, _ int) bool { return !matters(id) })
 }
 
 // IndexUse is the memory use of the deduplication index.

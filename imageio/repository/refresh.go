@@ -4,145 +4,182 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"math"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"fermata/imageio/manifest"
 	"fermata/imageio/pack"
 	"fermata/imageio/packstore"
+	"fermata/imageio/vfs"
 )
 
 // Refresh updates the deduplication index: it adds packs that other nodes have finalised, and
 // removes packs that are gone. The next Writer then stores only objects that the repository
-// does not have. Refresh reads only the trailers of new packs.
+// does not have. Refresh lists all packs, and reads the trailers of new ones. Rounds use Begin instead.
 //
 // It leaves out packs that cannot be read, packs that Verify has found damaged, and packs that
 // do not fit into Config.IndexBytes. Their pages are stored again.
 func (r *Repository) Refresh(ctx context.Context) error {
-	return r.refresh(ctx, nil, refreshLimits{files: math.MaxInt, extras: math.MaxInt})
-}
-
-// RefreshFor is like Refresh before a round of a cluster, but its work does not grow with the repository. It adds
-// the packs of the cluster's newest checkpoint and the named ones, in place of others if necessary. Of
-// a large repository, each call lists another part.
-func (r *Repository) RefreshFor(ctx context.Context, e manifest.Round, packs ...string) error {
-	m, err := r.Previous(e)
-	if err != nil {
-		return fmt.Errorf("refresh: %w", err)
-	}
-	names := slices.Clone(packs)
-	if m != nil {
-		names = append(names, m.Packs...)
-	}
-	slices.Sort(names)
-	own, err := packstore.ParseIDs(slices.Compact(names))
-	if err != nil {
-		return fmt.Errorf("refresh: %w", err)
-	}
-	return r.refresh(ctx, slices.DeleteFunc(own, pack.ID.Transient), roundLimits)
-}
-
-// refreshLimits bounds the work of a refresh for packs that nobody has asked for.
-type refreshLimits struct {
-	files  int // to list, about
-	extras int // in the index; see indexRoom.extras
-}
-
-// roundLimits suffice to list 1 TiB of full packs, and to know 256 GiB of them.
-var roundLimits = refreshLimits{files: 1 << 14, extras: 1 << 12}
-
-func (r *Repository) refresh(ctx context.Context, own []pack.ID, limits refreshLimits) error {
 	known := r.index.Packs() // before listing, so that packs finalised meanwhile stay
-	part, err := r.Packs.ListPart(ctx, int(r.room.nextPart.Load()), limits.files)
+	usable, err := r.listUsable(ctx)
 	if err != nil {
 		return fmt.Errorf("refresh: %w", err)
 	}
-	r.room.nextPart.Store(int64(part.Next))
-	own = slices.Clone(own)
-	r.room.adopt(own)
-	usable, err := r.usable(ctx, part, known)
-	if err != nil {
-		return fmt.Errorf("refresh: %w", err)
-	}
-	r.Forget(slices.DeleteFunc(known, func(id pack.ID) bool { return usable[id] }))
-	r.room.forget(usable)
-	if err := r.learnOwn(ctx, slices.DeleteFunc(own, r.index.Has)); err != nil {
-		return fmt.Errorf("refresh: %w", err)
-	}
-	var fresh []pack.ID
-	objects, places := r.index.Len(), limits.extras-r.room.extraCount()
-	for _, f := range part.Files {
-		if f.State == packstore.Final && usable[f.ID] && len(fresh) < places &&
-			!r.index.Has(f.ID) && r.room.worthReading(f.ID, objects) {
-			fresh = append(fresh, f.ID)
-		}
-	}
-	if err := r.learn(ctx, fresh, true); err != nil {
+	isUsable := func(id pack.ID) bool { return usable[id] }
+	r.Forget(slices.DeleteFunc(known, isUsable))
+	r.room.forgetDeclined(isUsable)
+	objects, ids := r.index.Len(), idsOf(usable)
+	slices.SortFunc(ids, func(a, b pack.ID) int { return slices.Compare(a[:], b[:]) })
+	ids = slices.DeleteFunc(ids, func(id pack.ID) bool { return r.index.Has(id) || !r.room.worthReading(id, objects) })
+	if err := r.learn(ctx, ids); err != nil {
 		return fmt.Errorf("refresh: %w", err)
 	}
 	return nil
 }
 
-// usable returns the packs on which rounds may rely, among those in a part of the store and those in known.
-func (r *Repository) usable(ctx context.Context, part packstore.Part, known []pack.ID) (map[pack.ID]bool, error) {
+// listUsable returns all packs on which rounds may rely.
+func (r *Repository) listUsable(ctx context.Context) (map[pack.ID]bool, error) {
+	files, err := r.Packs.List(ctx)
 	usable := map[pack.ID]bool{}
-	for _, f := range part.Files {
+	for _, f := range files {
 		if f.State == packstore.Final {
 			usable[f.ID] = true
 		}
 	}
-	for _, f := range part.Files {
+	for _, f := range files {
 		if f.State == packstore.Damaged {
 			delete(usable, f.ID)
 		}
 	}
-	rest := slices.DeleteFunc(slices.Clone(known), part.Covers)
-	found, err := r.Packs.Usable(ctx, rest)
-	for i, id := range rest {
-		usable[id] = found[i]
+	if err != nil || r.cfg.MaxPackAge == 0 {
+		return usable, err
+	}
+	young, _, err := r.sift(ctx, idsOf(usable))
+	clear(usable)
+	for _, id := range young {
+		usable[id] = true
 	}
 	return usable, err
 }
 
-// learnOwn adds the packs that a round is likely to need, or those that they have moved to. If they do not fit,
-// packs that no round has used make room.
-func (r *Repository) learnOwn(ctx context.Context, ids []pack.ID) error {
-	usable, err := r.Packs.Usable(ctx, ids)
+// RefreshFor is like Refresh before a round of a cluster, but lists no packs. It adds those of the cluster's newest
+// checkpoint and the named ones, in place of others if necessary. So its work grows with the cluster; that of Begin
+// does not.
+func (r *Repository) RefreshFor(ctx context.Context, e manifest.Round, packs ...string) error {
+	m, err := r.Previous(e)
 	if err != nil {
-		return err
+		return fmt.Errorf("refresh: %w", err)
 	}
-	var own, others []pack.ID
-	for i, id := range ids {
-		if usable[i] {
-			own = append(own, id)
-		} else if to, err := r.Packs.Follow(id); err == nil && to != id && !slices.Contains(others, to) {
-			others = append(others, to)
-		}
+	if m != nil {
+		packs = slices.Concat(packs, m.Packs)
 	}
-	if usable, err = r.Packs.Usable(ctx, others); err != nil {
-		return err
+	if _, _, err := r.sift(ctx, r.index.Packs()); err != nil {
+		return fmt.Errorf("refresh: %w", err)
 	}
-	for i, id := range others {
-		if usable[i] {
-			own = append(own, id)
-		}
-	}
-	r.room.adopt(own)
-	if err := r.learn(ctx, slices.DeleteFunc(slices.Clone(own), r.index.Has), false); err != nil {
-		return err
-	}
-	if own = slices.DeleteFunc(own, r.index.Has); !r.room.anyDeclined(own) || r.room.extraCount() == 0 {
-		return nil
-	}
-	r.Forget(r.room.takeExtras())
-	return r.learn(ctx, own, false)
+	return r.Load(ctx, packs)
 }
 
-// learn adds packs to the index. It reads no further trailer once a pack does not fit. extra says that no round
-// has asked for the packs.
-func (r *Repository) learn(ctx context.Context, ids []pack.ID, extra bool) error {
+// Load adds packs to the index, or those that they have moved to, in place of others if necessary. It leaves out the
+// same packs as Refresh.
+func (r *Repository) Load(ctx context.Context, packs []string) error {
+	ids, err := stableIDs(packs)
+	if err != nil {
+		return fmt.Errorf("load packs: %w", err)
+	}
+	wanted := map[pack.ID]bool{}
+	for _, id := range ids {
+		wanted[id] = true
+	}
+	known := slices.DeleteFunc(slices.Clone(ids), func(id pack.ID) bool { return !r.index.Has(id) })
+	usable, absent, err := r.sift(ctx, slices.DeleteFunc(ids, r.index.Has))
+	var successors []pack.ID
+	if err == nil {
+		successors, err = r.successors(ctx, absent, wanted)
+	}
+	if err == nil {
+		err = r.learnOwn(ctx, slices.Concat(known, usable, successors))
+	}
+	if err != nil {
+		return fmt.Errorf("load packs: %w", err)
+	}
+	return nil
+}
+
+// sift returns those of some packs on which rounds may rely, and those that lack their final names. It takes all but the
+// first out of the index.
+func (r *Repository) sift(ctx context.Context, ids []pack.ID) (usable, absent []pack.ID, _ error) {
+	found, err := r.Packs.Inspect(ctx, ids)
+	if err != nil {
+		return nil, nil, err
+	}
+	// Guests are read in full when a pack of theirs is left out. So those that would soon follow go with it.
+	age := r.cfg.MaxPackAge
+	if slices.ContainsFunc(found, func(c packstore.Condition) bool { return isOlder(c, age) }) {
+		age /= 2
+	}
+	var unfit []pack.ID
+	for i, id := range ids {
+		switch c := found[i]; {
+		case c.Absent:
+			absent = append(absent, id)
+		case !c.Usable || isOlder(c, age):
+			unfit = append(unfit, id)
+		default:
+			usable = append(usable, id)
+		}
+	}
+	r.room.stocks.remove(unfit)
+	r.index.Remove(append(unfit, absent...))
+	return usable, absent, nil
+}
+
+// isOlder reports whether a pack was written more than an age ago. 0 is no limit.
+func isOlder(c packstore.Condition, age time.Duration) bool {
+	return age > 0 && !c.Written.IsZero() && time.Since(c.Written) > age
+}
+
+// successors returns the usable packs to which absent ones have moved. It looks only for those that a checkpoint has
+// named. Of the absent ones, the stocks keep those that are condemned, because they may come back.
+func (r *Repository) successors(ctx context.Context, absent []pack.ID, named map[pack.ID]bool) ([]pack.ID, error) {
+	now, err := r.Packs.Successors(ctx, slices.DeleteFunc(slices.Clone(absent), func(id pack.ID) bool { return !named[id] }))
+	if err != nil {
+		return nil, err
+	}
+	r.room.stocks.remove(slices.DeleteFunc(absent, func(id pack.ID) bool { return now[id] == id }))
+	moved := map[pack.ID]bool{}
+	for id, to := range now {
+		if to != id {
+			moved[to] = true
+		}
+	}
+	usable, _, err := r.sift(ctx, idsOf(moved))
+	return usable, err
+}
+
+// learnOwn adds the usable packs that a round is likely to need. If they do not fit, spare ones make room.
+func (r *Repository) learnOwn(ctx context.Context, ids []pack.ID) error {
+	lacking := func() []pack.ID { return slices.DeleteFunc(slices.Clone(ids), r.index.Has) }
+	if err := r.learn(ctx, lacking()); err != nil || !r.room.anyDeclined(lacking()) {
+		return err
+	}
+	spares := map[pack.ID]bool{}
+	for _, id := range r.spares() {
+		spares[id] = true
+	}
+	for _, id := range ids {
+		delete(spares, id)
+	}
+	if len(spares) == 0 {
+		return nil
+	}
+	r.index.Remove(idsOf(spares))
+	return r.learn(ctx, lacking())
+}
+
+// learn adds packs to the index, as far as they can be read. It reads no further trailer once a pack does not fit, or
+// the file system is gone or does not answer.
+func (r *Repository) learn(ctx context.Context, ids []pack.ID) error {
 	if r.room.limit == 0 { // otherwise they may not fit
 		objects, err := r.Packs.AboutObjects(ctx, ids)
 		if err != nil {
@@ -155,19 +192,15 @@ func (r *Repository) learn(ctx context.Context, ids []pack.ID, extra bool) error
 	err := r.Packs.Trailers(ctx, ids, func(i int, id pack.ID, t *pack.Trailer, err error) error {
 		done[i] = true
 		switch {
-		case errors.Is(err, ErrCorrupt), errors.Is(err, ErrNewerFormat), errors.Is(err, fs.ErrNotExist):
-			return nil
-		case err != nil:
+		case errors.Is(err, ErrAway), errors.Is(err, vfs.ErrNoAnswer):
 			return err
+		case err != nil || id != ids[i]: // it has just moved, to a pack that nobody has inspected
 		case t.Reference != nil:
 			r.index.Add(id, nil)
 			r.references.add(id, t.Reference)
 		case !r.room.learn(r.index, id, t.Objects):
 			tooMany.Store(int64(len(t.Objects)))
 			return errIndexFull
-		}
-		if extra {
-			r.room.addExtra(id)
 		}
 		return nil
 	})
@@ -190,4 +223,7 @@ func (r *Repository) Learn(id pack.ID, objects []pack.Object) { r.index.Add(id, 
 
 // Forget keeps later Writers from relying on packs that are damaged or gone. Each call walks
 // the whole index, so pass all packs at once.
-func (r *Repository) Forget(ids []pack.ID) { r.index.Remove(ids) }
+func (r *Repository) Forget(ids []pack.ID) {
+	r.room.stocks.remove(ids)
+	r.index.Remove(ids)
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"slices"
 	"sync"
 
@@ -40,6 +41,11 @@ type Writer struct {
 	pending *pendingSet
 
 	referred []referredFile // see Refer
+
+	// Only Begin and Finish change these.
+	safe   map[pack.ID]bool // old packs that Begin has protected
+	claims []string         // see catalog.NewClaim
+	needed []pack.ID        // Result.Packs
 
 	// workers holds the idle workers. A goroutine that takes one owns it until it puts the
 	// worker back.
@@ -80,10 +86,13 @@ type Result struct {
 	NewUniqueBytes uint64
 	// NewPacks is the number of new packs in Packs.
 	NewPacks int
+	// Witnesses are a few of Packs. If the coordinator finds these, it sees the same repository as the Writer; see
+	// CommitChecking.
+	Witnesses []string
 }
 
 // NewWriter returns a Writer for a round. The Writer does not store pages again that the
-// deduplication index knows, so call Refresh first.
+// deduplication index knows, so call Refresh first, or use Begin.
 func (r *Repository) NewWriter(cfg WriterConfig) (*Writer, error) {
 	if err := errors.Join(manifest.ValidCluster(cfg.Cluster), manifest.ValidName(cfg.Node)); err != nil {
 		return nil, fmt.Errorf("new writer: %w", err)
@@ -100,6 +109,7 @@ func (r *Repository) NewWriter(cfg WriterConfig) (*Writer, error) {
 		own:     map[pack.ID]uint32{},
 
 		included: map[Ref]tree.PackSet{},
+		safe:     map[pack.ID]bool{},
 	}
 	w.finalising.SetLimit(maxFinalising)
 	for range r.cfg.Workers {
@@ -194,28 +204,32 @@ func (w *Writer) finish(ctx context.Context) (Result, error) {
 func (w *Writer) result(ctx context.Context, used map[uint32]struct{}) (Result, error) {
 	w.mu.Lock()
 	res := Result{StoredBytes: w.stored, NewUniqueBytes: w.unique, NewPacks: len(w.own)}
-	var old []string
-	var relied []pack.ID
+	fresh, relied := slices.Collect(maps.Keys(w.own)), map[pack.ID]bool{}
 	for ordinal := range used {
-		id := w.r.index.PackID(ordinal)
+		id := w.r.index.PackID(ordinal) // a pack that was forgotten and learnt again has two ordinals
 		if _, own := w.own[id]; !own {
-			old, relied = append(old, id.String()), append(relied, id)
+			relied[id] = true
 		}
 	}
-	for id := range w.own {
-		res.Packs = append(res.Packs, id.String())
-	}
 	w.mu.Unlock()
-	w.r.room.adopt(relied)
-	slices.Sort(old)
-	old = slices.Compact(old) // a pack that was forgotten and learnt again has two ordinals
-	if err := w.claim(ctx, old); err != nil {
+	old := idsOf(relied)
+	if err := w.protect(ctx, old); err != nil {
 		return Result{}, err
 	}
-	res.Packs = append(res.Packs, old...)
-	slices.Sort(res.Packs)
+	w.stock(old...)
+	w.needed = slices.Concat(fresh, old)
+	if len(w.needed) > 0 {
+		res.Packs, res.Witnesses = namesOf(w.needed), witnessesOf(fresh, old)
+	}
 	w.settleImages()
 	return res, nil
+}
+
+// stock lets the next round of the same guests build on packs, even if this one is aborted.
+func (w *Writer) stock(ids ...pack.ID) {
+	if !w.r.transient && w.node != catalog.Copier {
+		w.r.room.stocks.add(w.holder(), false, ids...)
+	}
 }
 
 // keep adds a complete image to those that Finish settles.
@@ -364,6 +378,7 @@ func (w *Writer) finalise(p *pack.Writer) {
 		return
 	}
 	w.growIndex(len(objects))
+	w.stock(p.ID())
 	ordinal := w.r.index.Add(p.ID(), objects)
 	w.pending.remove(objects)
 	w.mu.Lock()
@@ -402,31 +417,4 @@ func (w *Writer) failLocked(err error) error {
 		w.err = err
 	}
 	return w.err
-}
-
-// claim protects old packs until the writer's round has an outcome. It makes the claim
-// durable first and then checks that the packs are there. A sweep first takes packs away and
-// then reads the claims, so one of the two always notices the other (R3).
-//
-// On error: ErrPackMissing if a pack is gone. The index has then forgotten that pack, so that
-// the next round does not rely on it.
-func (w *Writer) claim(ctx context.Context, packs []string) error {
-	if len(packs) == 0 || w.r.transient {
-		return nil
-	}
-	if err := w.r.Claim(w.round, w.node, packs); err != nil {
-		return fmt.Errorf("claim packs: %w", err)
-	}
-	for _, s := range packs {
-		err := w.r.Packs.Require(ctx, []string{s})
-		if errors.Is(err, ErrPackMissing) {
-			if id, perr := pack.ParseID(s); perr == nil {
-				w.r.index.Remove([]pack.ID{id})
-			}
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }

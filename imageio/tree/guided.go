@@ -21,9 +21,11 @@ type guided struct {
 	whole  atomic.Bool          // all trailers were read, or have failed
 	guides sync.Map             // from object.Ref to *Guide
 
-	learning *semaphore.Weighted // weight 1; guards learnt and room, and Reader.Failed until whole is set
+	learning *semaphore.Weighted // weight 1; guards the fields below, and Reader.Failed until whole is set
 	learnt   map[pack.ID]bool
-	room     int // objects for which the index has been prepared
+	room     int                      // objects for which the index has been prepared
+	more     func() ([]string, error) // see Widen; nil once it has succeeded
+	further  []pack.ID                // its result, with Reader.Packs
 }
 
 // OpenGuided is like Open, but reads no trailer yet. Failed and FirstFailed have a meaning only after ReadTrailers.
@@ -38,6 +40,36 @@ func OpenGuided(store *packstore.Store, packs []string) (*Reader, error) {
 		rd.guided.packs[prefix(id[:])] = append(rd.guided.packs[prefix(id[:])], id)
 	}
 	return rd, nil
+}
+
+// Widen gives a Reader of OpenGuided a way to find further packs, for objects that it cannot read in its own.
+//
+// Preconditions: rd has read nothing.
+func (rd *Reader) Widen(more func() ([]string, error)) { rd.guided.more = more }
+
+// searched returns the packs in which the Reader looks for an object.
+//
+// Preconditions: ReadTrailers has succeeded, or calls it.
+func (rd *Reader) searched() []pack.ID {
+	if rd.guided == nil || rd.guided.further == nil {
+		return rd.Packs
+	}
+	return rd.guided.further
+}
+
+func (g *guided) widen(own []pack.ID) error {
+	if g.more == nil {
+		return nil
+	}
+	names, err := g.more()
+	if err != nil {
+		return err
+	}
+	ids, err := packstore.ParseIDs(names)
+	if err == nil {
+		g.more, g.further = nil, inOrder(append(ids, own...))
+	}
+	return err
 }
 
 // Inherit spares a Reader of OpenGuided the trailers that an earlier one has read, if that has the same packs. Packs
@@ -143,7 +175,10 @@ func (rd *Reader) ReadTrailers(ctx context.Context) error {
 	if g.whole.Load() {
 		return nil
 	}
-	failed, err := rd.learnPacks(ctx, slices.Clone(rd.Packs))
+	if err := g.widen(rd.Packs); err != nil {
+		return err
+	}
+	failed, err := rd.learnPacks(ctx, slices.Clone(rd.searched()))
 	if err != nil {
 		return err
 	}
@@ -157,12 +192,12 @@ func (rd *Reader) ReadTrailers(ctx context.Context) error {
 
 // usable returns an error if no pack can be read, or if one has a newer format.
 func (rd *Reader) usable() error {
-	for _, id := range rd.Packs {
+	for _, id := range rd.searched() {
 		if err := rd.Failed[id]; errors.Is(err, frame.ErrNewerFormat) {
 			return err
 		}
 	}
-	if len(rd.Failed) == len(rd.Packs) {
+	if len(rd.Failed) == len(rd.searched()) {
 		return rd.FirstFailed
 	}
 	return nil

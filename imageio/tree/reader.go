@@ -103,16 +103,19 @@ func Load(ctx context.Context, store *packstore.Store, ids []pack.ID, want func(
 }
 
 func newReader(store *packstore.Store, ids []pack.ID, want func(pack.ID, *pack.Object) bool) *Reader {
-	ids = slices.Clone(ids)
-	slices.SortFunc(ids, func(a, b pack.ID) int { return bytes.Compare(a[:], b[:]) })
-	ids = slices.Compact(ids)
-	rd := &Reader{store: store, Packs: ids, want: want, Failed: map[pack.ID]error{}, Index: index.NewLowest(), decoder: store.Decoder(),
+	rd := &Reader{store: store, Packs: inOrder(slices.Clone(ids)), want: want, Failed: map[pack.ID]error{}, Index: index.NewLowest(), decoder: store.Decoder(),
 		runs: map[pack.ID][]pack.Run{}, files: map[pack.ID]*basefile.File{},
 		loading: semaphore.NewWeighted(1), moved: map[pack.ID]map[object.ID]index.Location{}}
 	rd.stretches = semaphore.NewWeighted(maxStretches)
 	rd.runCache.recycle = recycle
 	rd.runCache.limit, rd.nodeCache.limit = cachedRuns, cachedNodes
 	return rd
+}
+
+// inOrder sorts packs, and removes those that occur twice.
+func inOrder(ids []pack.ID) []pack.ID {
+	slices.SortFunc(ids, func(a, b pack.ID) int { return bytes.Compare(a[:], b[:]) })
+	return slices.Compact(ids)
 }
 
 // addPacks reads the trailers of packs, and returns the errors of those that cannot be read.
@@ -141,7 +144,7 @@ func (rd *Reader) noteFailed(failed map[pack.ID]error) {
 	clear(rd.Failed)
 	maps.Copy(rd.Failed, failed)
 	rd.FirstFailed = nil
-	for _, id := range rd.Packs {
+	for _, id := range rd.searched() {
 		rd.FirstFailed = milder(rd.FirstFailed, rd.Failed[id])
 	}
 }

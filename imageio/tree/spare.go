@@ -98,7 +98,7 @@ func (rd *Reader) findSpares(ctx context.Context) (map[object.ID][]index.Locatio
 	rd.unread = nil
 	var mu sync.Mutex
 	copies := map[object.ID][]index.Location{} // guarded by mu
-	err := rd.store.Trailers(ctx, rd.Packs, func(_ int, id pack.ID, t *pack.Trailer, err error) error {
+	err := rd.store.Trailers(ctx, rd.searched(), func(_ int, id pack.ID, t *pack.Trailer, err error) error {
 		mu.Lock()
 		defer mu.Unlock()
 		switch {

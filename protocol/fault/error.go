@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"syscall"
 )
 
@@ -74,9 +75,14 @@ func ClassOf(err error) Class {
 		return Deadline
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return NoSpace
-	case errors.Is(err, syscall.EROFS):
+	case slices.ContainsFunc(outages, func(outage error) bool { return errors.Is(err, outage) }):
 		return Unavailable
 	default:
 		return Internal
 	}
+}
+
+// outages are the errors of a file system that has lost its server, has evicted this client, or has become read-only.
+var outages = []error{
+	syscall.EROFS, syscall.ESHUTDOWN, syscall.ESTALE, syscall.ENOTCONN, syscall.EHOSTDOWN, syscall.ECONNABORTED,
 }

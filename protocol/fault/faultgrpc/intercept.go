@@ -10,8 +10,8 @@ import (
 )
 
 // MaxMessageBytes is the largest size of a message, in both directions and on both sides of
-// every connection. The largest messages name all packs and guests of a checkpoint, like its
-// manifest, which the repository limits to 64 MiB. The rest is reserved for specifications.
+// every connection. The largest messages name all packs and guests of a checkpoint, if its
+// manifest has no guides. Such a manifest has at most 64 MiB. The rest is reserved for specifications.
 const MaxMessageBytes = 96 << 20
 
 // ServerOptions makes a server apply To to the errors of its handlers and of all
