@@ -66,7 +66,8 @@ func (o *OutcomeStore) Commit(ctx context.Context, e rounds.Evidence) (round.Out
 		}
 		o.manifest = m
 	}
-	return o.noted(outcomeOf(round.Committed, o.archive.storage(ctx).Commit(ctx, o.manifest)))
+	err := o.archive.storage(ctx).CommitChecking(ctx, o.manifest, unchecked(e.Images, o.taken.Carried))
+	return o.noted(outcomeOf(round.Committed, err))
 }
 
 // Compose returns the manifest of a round. The other arguments are those of Archive.Outcome.

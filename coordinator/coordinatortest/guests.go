@@ -101,9 +101,6 @@ func (a *Agent) checkImages(ctx context.Context, req *api.CheckGuestsRequest) er
 		_, err := a.makeGuests(ctx, create)
 		return err
 	}
-	if err := a.repo.Refresh(ctx); err != nil {
-		return err
-	}
 	reader, err := a.repo.NewReader(ctx, create.GetPacks())
 	if err != nil {
 		return err
@@ -194,7 +191,7 @@ func (a *Agent) makeGuests(ctx context.Context, req *api.CreateGuestsRequest) (m
 	if len(req.GetPacks()) > 0 {
 		var err error
 		repo := a.repo.Within(ctx, 0)
-		if err = repo.Refresh(ctx); err != nil {
+		if err = repo.Expect(repository.Holder{Cluster: req.GetCluster(), Node: a.cfg.Name}, req.GetPacks()); err != nil {
 			return nil, err
 		}
 		if reader, err = repo.NewReader(ctx, req.GetPacks()); err != nil {

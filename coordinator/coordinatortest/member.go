@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"fermata/imageio/manifest"
+	"fermata/imageio/object"
 	"fermata/imageio/repository"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -29,7 +29,8 @@ type member struct {
 
 	// State of the newest round:
 	saved   []savedGuest
-	failure fault.Class // class of the answers after the round has failed
+	written *repository.Writer // nil until it has finished
+	failure fault.Class        // class of the answers after the round has failed
 }
 
 // savedGuest is a guest as it was at the cut.
@@ -110,7 +111,12 @@ func (m *member) do(ctx context.Context, action round.Action) {
 		m.machine.GuestsResumed(epoch)
 	case round.KeepStopped:
 		m.machine.GuestsKept(epoch)
+	case round.KeepImage:
+		if m.written != nil {
+			m.written.Committed()
+		}
 	case round.StartPersist:
+		m.written = nil
 		if payload, err := m.persist(ctx, action.Round); err != nil {
 			m.fail(action, err)
 		} else {
@@ -142,14 +148,9 @@ func (m *member) save() {
 
 // persist writes the saved guests to the repository and returns the node's image, encoded.
 func (m *member) persist(ctx context.Context, id round.ID) ([]byte, error) {
-	repo := m.agent.repo.Within(ctx, 0)
-	if m.agent.cfg.Shared == nil {
-		if err := repo.RefreshFor(ctx, manifest.Round{Cluster: id.Cluster, Epoch: uint64(id.Epoch)}); err != nil {
-			return nil, err
-		}
-	}
 	image := &api.NodeImage{Node: m.agent.cfg.Name, QemuVersion: "7.2.22"}
-	w, err := repo.NewWriter(repository.WriterConfig{Cluster: id.Cluster, Epoch: uint64(id.Epoch), Node: image.Node})
+	cfg := repository.WriterConfig{Cluster: id.Cluster, Epoch: uint64(id.Epoch), Node: image.Node}
+	w, err := m.agent.repo.Within(ctx, 0).Begin(ctx, cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -165,6 +166,12 @@ func (m *member) persist(ctx context.Context, id round.ID) ([]byte, error) {
 		return nil, err
 	}
 	image.Packs, image.StoredBytes, image.NewUniqueBytes = result.Packs, result.StoredBytes, result.NewUniqueBytes
+	image.Witnesses, m.written = result.Witnesses, w
+	for _, g := range image.Guests {
+		for _, o := range g.Objects {
+			o.Guide = w.Guide(repository.Ref{ID: object.ID(o.Id), Size: int64(o.SizeBytes)})
+		}
+	}
 	return proto.Marshal(image)
 }
 

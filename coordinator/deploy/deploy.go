@@ -77,6 +77,8 @@ type Part struct {
 	Guests []*api.GuestSpec
 	Images []*api.GuestImage // in the order of Guests; nil: boot afresh
 	Packs  []string          // packs that contain the images
+	// MorePacksIn names the checkpoint of which Packs is a part; see SharePacks. Empty: it is the whole.
+	MorePacksIn string
 
 	Uplinks  []*api.Uplink  // uplinks that the node opens
 	Gateways []*api.Gateway // for the networks of Guests
@@ -266,6 +268,7 @@ func requestFor(inc Incarnation, p Part, peers []*api.Peer) *api.CreateGuestsReq
 		Fence: inc.Fence, Cluster: inc.Cluster, Epoch: inc.Epoch, Disks: inc.Disks, Fencing: api.FencingOf(inc.Fencing),
 		Memory: inc.Memory, ShareMemory: inc.Shares, NewGeneration: inc.Copies, InPlace: p.Replaces(inc),
 		Guests: p.Guests, Peers: peers, Images: p.Images, Packs: p.Packs, Uplinks: p.Uplinks, Gateways: p.Gateways,
+		MorePacksIn: p.MorePacksIn,
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fermata/coordinator/assign"
+	"fermata/coordinator/deploy"
 	"fermata/coordinator/incarnate"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/record"
@@ -95,8 +96,8 @@ func (r *restart) planFor(
 			}
 			plan.Parts[i].Images = append(plan.Parts[i].Images, image)
 		}
-		plan.Parts[i].Packs = m.Packs
 	}
+	deploy.SharePacks(plan.Parts, m)
 	return &source{spec: s, Plan: plan, disks: record.Disks(m), taken: time.Unix(0, m.CreatedUnixNS)}, nil
 }
 

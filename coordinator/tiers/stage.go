@@ -10,6 +10,7 @@ import (
 
 	"fermata/coordinator/deploy"
 	"fermata/imageio/manifest"
+	"fermata/imageio/pack"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
@@ -43,7 +44,7 @@ func (f *Found) Stage(
 	var calls sync.WaitGroup
 	errs := make([]error, len(plan))
 	for i := range plan {
-		req, packs := &api.StagePartsRequest{}, slices.Clone(base.Packs)
+		req, packs := &api.StagePartsRequest{}, stablePacks(&plan[i], base)
 		for _, guest := range plan[i].Guests {
 			if p := partOf[guest.GetName()]; !slices.Contains(req.Parts, p.HeldPart) {
 				req.Parts, packs = append(req.Parts, p.HeldPart), append(packs, p.image.GetPacks()...)
@@ -90,4 +91,16 @@ func (f *Found) stageOn(
 	stage := func(ctx context.Context, c api.TierClient) (updates, error) { return c.StageParts(ctx, req) }
 	_, err := f.tiers.follow(ctx, node, stepFetch, progress, stage)
 	return f.judge(err)
+}
+
+// stablePacks returns the packs of the repository that a node is told. Further ones can only be in the base.
+func stablePacks(p *deploy.Part, base *manifest.Manifest) []string {
+	if p.MorePacksIn == "" {
+		return slices.Clone(base.Packs)
+	}
+	p.MorePacksIn = base.Round().String()
+	return slices.DeleteFunc(slices.Clone(p.Packs), func(name string) bool {
+		id, _ := pack.ParseID(name) // the node checks it
+		return id.Transient()
+	})
 }

@@ -31,7 +31,7 @@ type export struct {
 // begin adds the export for a job. It shares the file and the packs with other exports if it can.
 func (s *server) begin(ctx context.Context, dir string, job Job) error {
 	s.library.allow(job.Bases)
-	e := &export{job: job, packs: newPackSet(s.library, job.Packs)}
+	e := &export{job: job, packs: newPackSet(s.library, job.Packs, job.MorePacksIn)}
 	for _, other := range s.exports {
 		if other.job.Path == job.Path && other.file.IsAt(job.Path) {
 			e.file = other.file

@@ -42,6 +42,8 @@ type Job struct {
 	Writable bool           `json:"writable"`
 	Image    repository.Ref `json:"image"`
 	Packs    []string       `json:"packs"`
+	// MorePacksIn names a checkpoint; see repository.NewPartReader.
+	MorePacksIn string `json:"more_packs_in,omitempty"`
 	// Bases has the paths of base images outside the repository that the agent has allowed, by their
 	// SHA-256 in hexadecimal digits. Pages of the image may be references into them.
 	Bases map[string]string `json:"bases"`
@@ -50,7 +52,7 @@ type Job struct {
 	Parts []extent.Extent `json:"parts"`
 	Guide string          `json:"guide,omitempty"` // of Image; see repository.Reader.Follow
 
-	// Memory makes this the order to fill the guest's memory instead. Of the fields above, only Packs and Bases apply.
+	// Memory makes this the order to fill the guest's memory instead. Of the fields above, only those on packs and bases apply.
 	Memory *pager.Job `json:"memory,omitempty"`
 	// Limited applies Settings.BytesPerSecond to Memory, because no command waits for it.
 	Limited bool `json:"limited,omitempty"`

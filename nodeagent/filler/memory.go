@@ -44,7 +44,7 @@ type arrival struct {
 // beginMemory starts to fill the memory of a job.
 func (s *server) beginMemory(ctx context.Context, dir string, job Job) (err error) {
 	s.library.allow(job.Bases)
-	a := &arrival{packs: newPackSet(s.library, job.Packs), pacer: s.memoryPacer, limited: job.Limited}
+	a := &arrival{packs: newPackSet(s.library, job.Packs, job.MorePacksIn), pacer: s.memoryPacer, limited: job.Limited}
 	for _, other := range s.arrivals {
 		if slices.Equal(other.packs.names, job.Packs) {
 			a.packs = other.packs

@@ -191,7 +191,7 @@ func (l *library) configure(s Settings) {
 	}
 }
 
-func (l *library) reader(ctx context.Context, packs []string) (*repository.Reader, error) {
+func (l *library) reader(ctx context.Context, packs []string, more string) (*repository.Reader, error) {
 	s := l.settings.Load()
 	if s == nil {
 		return nil, errors.New("the agent has not opened the repository yet")
@@ -209,7 +209,7 @@ func (l *library) reader(ctx context.Context, packs []string) (*repository.Reade
 	if err != nil {
 		return nil, err
 	}
-	return repo.NewGuidedReader(packs)
+	return repo.NewPartReader(packs, more)
 }
 
 // A reader remembers which packs it could not read. After an error it is therefore replaced, but not
@@ -225,6 +225,7 @@ const (
 type packSet struct {
 	library *library
 	names   []string
+	more    string      // immutable; see Job.MorePacksIn
 	suspect atomic.Bool // a read has failed
 
 	opening *semaphore.Weighted // weight 1; guards the fields below
@@ -234,8 +235,8 @@ type packSet struct {
 	images  map[repository.Ref]*repository.Opened
 }
 
-func newPackSet(l *library, names []string) *packSet {
-	return &packSet{library: l, names: names, opening: semaphore.NewWeighted(1)}
+func newPackSet(l *library, names []string, more string) *packSet {
+	return &packSet{library: l, names: names, more: more, opening: semaphore.NewWeighted(1)}
 }
 
 func (s *packSet) open(ctx context.Context, ref repository.Ref, guide string) (image *repository.Opened, err error) {
@@ -246,7 +247,7 @@ func (s *packSet) open(ctx context.Context, ref repository.Ref, guide string) (i
 	begun := time.Now()
 	if begun.After(s.next) && (s.suspect.Swap(false) || s.reader == nil || s.crowded()) {
 		var reader *repository.Reader
-		if reader, s.failure = s.library.reader(context.WithoutCancel(ctx), s.names); s.failure == nil {
+		if reader, s.failure = s.library.reader(context.WithoutCancel(ctx), s.names, s.more); s.failure == nil {
 			s.reader, s.images = reader, map[repository.Ref]*repository.Opened{}
 		}
 		// An attempt that has hung says nothing about the cost of the next one.

@@ -24,17 +24,18 @@ import (
 
 // builder creates one guest. If it fails, destroyGuest removes what it has created.
 type builder struct {
-	keeper  *Keeper
-	cluster *guest.Cluster
-	guest   *guest.Guest
-	image   *api.GuestImage    // nil for a fresh boot
-	saved   qemu.Fingerprint   // of the machine in image
-	reader  *repository.Reader // nil if nothing comes from the repository
-	packs   []string           // of reader
-	loading api.DiskLoading
-	secret  []byte // from which the keys in a new seed follow
-	updates *reporter
-	devices []byte // of image; nil until readDevices has succeeded
+	keeper      *Keeper
+	cluster     *guest.Cluster
+	guest       *guest.Guest
+	image       *api.GuestImage    // nil for a fresh boot
+	saved       qemu.Fingerprint   // of the machine in image
+	reader      *repository.Reader // nil if nothing comes from the repository
+	packs       []string           // of reader
+	morePacksIn string             // likewise
+	loading     api.DiskLoading
+	secret      []byte // from which the keys in a new seed follow
+	updates     *reporter
+	devices     []byte // of image; nil until readDevices has succeeded
 
 	launched *qemu.Machine // the guest's, once launchIn has started it
 	copied   bool          // see api.CreateGuestsRequest.NewGeneration

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/protobuf/proto"
 
-	"fermata/imageio/manifest"
+	"fermata/imageio/tree"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/internal/crew"
 	"fermata/nodeagent/journal"
@@ -111,11 +111,12 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 		b.updates, earliers[missing[n]] = updates, earlier{}
 		steps.Add(func(ctx context.Context) error { return k.destroyGuest(ctx, c, b.guest) })
 	}
+	own := ownPacks(req)
 	lazyDisks := loading == api.DiskLoading_DISK_LOADING_LAZY && req.Memory != api.MemoryLoading_MEMORY_LOADING_LAZY
 	if source.Reader != nil && (len(req.Images) == 0 || lazyDisks) {
 		// The next checkpoint then opens no pack in its prepare step, and can report lazy disks that hang. Otherwise the
 		// rounds do this in the background.
-		_ = source.Repository.RefreshFor(ctx, manifest.Round{Cluster: req.Cluster, Epoch: req.Epoch}, req.Packs...)
+		_ = source.Repository.Load(ctx, own)
 	}
 	if err := k.beginIncarnation(ctx, c, req); err != nil {
 		return err
@@ -123,6 +124,7 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	g, gctx := crew.New(ctx)
 	for _, b := range builders {
 		b.reader, b.packs, b.loading, b.secret = source.Reader, req.Packs, loading, req.LoginSecret
+		b.morePacksIn = req.MorePacksIn
 		g.Go(func() error {
 			if err := b.build(gctx, req); err != nil {
 				return fmt.Errorf("create guest %s: %w", b.guest.Spec.Name, err)
@@ -137,7 +139,7 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 		return fmt.Errorf("apply the lease: %w", err)
 	}
 	if c.Rounds() == nil {
-		if err := k.Rounds.StartRestored(c, nil, req.Packs); err != nil {
+		if err := k.Rounds.StartRestored(c, nil, own); err != nil {
 			return err
 		}
 	}
@@ -232,7 +234,7 @@ func (k *Keeper) openImages(ctx context.Context, req *api.CreateGuestsRequest) (
 	if s.Repository, err = k.Storage.Within(ctx); err != nil { // ends with ctx, so that a hang does not block the cluster's turn
 		return rewind.Source{}, err
 	}
-	if s.Reader, err = s.Repository.NewGuidedReader(req.Packs); err != nil {
+	if s.Reader, err = s.Repository.NewPartReader(req.Packs, req.MorePacksIn); err != nil {
 		return rewind.Source{}, fmt.Errorf("open packs: %w", err)
 	}
 	for _, image := range req.Images {
@@ -243,6 +245,14 @@ func (k *Keeper) openImages(ctx context.Context, req *api.CreateGuestsRequest) (
 		}
 	}
 	return s, nil
+}
+
+// ownPacks returns those packs of req from which its guests are made. A restart may name all of the checkpoint.
+func ownPacks(req *api.CreateGuestsRequest) []string {
+	if len(req.Images) == 0 {
+		return req.Packs
+	}
+	return tree.ListOf(req.Packs).Holding(storage.GuidesOf(req.Images))
 }
 
 // beginIncarnation journals the incarnation of the cluster that req starts or extends, and connects

@@ -90,7 +90,9 @@ func (b *builder) memoryJob(ctx context.Context, memDir string) (filler.Job, err
 		}
 		memory.Blocks = append(memory.Blocks, block)
 	}
-	return filler.Job{Packs: b.packs, Bases: k.Images.Places(), Memory: memory, Limited: b.limited}, nil
+	return filler.Job{
+		Packs: b.packs, MorePacksIn: b.morePacksIn, Bases: k.Images.Places(), Memory: memory, Limited: b.limited,
+	}, nil
 }
 
 // touchedPath returns pager.Job.Touched. It belongs to the checkpoint's cluster, so branches use that of their

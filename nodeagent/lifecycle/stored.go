@@ -136,7 +136,7 @@ func (b *builder) serve(ctx context.Context, job filler.Job) (string, error) {
 			job.Guide = o.Guide
 		}
 	}
-	job.Packs, job.Bases = b.packs, b.keeper.Images.Places()
+	job.Packs, job.MorePacksIn, job.Bases = b.packs, b.morePacksIn, b.keeper.Images.Places()
 	return b.keeper.Lazy.Serve(ctx, b.guest, job)
 }
 

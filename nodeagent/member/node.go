@@ -50,7 +50,9 @@ type Node struct {
 
 // Start makes the node take part in the cluster's rounds. record is the newest journal record of
 // the cluster's member, or nil for a new incarnation of the cluster.
-func (n *Node) Start(c *guest.Cluster, record []byte) error { return n.start(c, record, nil) }
+func (n *Node) Start(c *guest.Cluster, record []byte) error {
+	return n.start(c, record, func(context.Context, *pages.Chain) {})
+}
 
 // StartRestored is Start for a new incarnation. packs are those that the guests were made from. restored is needed
 // only for guests that have the machine of an earlier one, but not yet its pages.
@@ -58,7 +60,7 @@ func (n *Node) StartRestored(c *guest.Cluster, restored []*Restored, packs []str
 	if len(restored) == 0 && len(packs) == 0 {
 		return n.Start(c, nil)
 	}
-	restart := pages.Restart{Epoch: c.Record().Epoch, Packs: packs, Open: n.Storage.Within, Failed: func(err error) {
+	restart := pages.Restart{Packs: packs, Failed: func(err error) {
 		n.Host.Log.Warn("the next checkpoint reads restored guests in full", "cluster", c.Name, "error", err)
 	}}
 	for _, g := range c.Guests() {
@@ -69,14 +71,15 @@ func (n *Node) StartRestored(c *guest.Cluster, restored []*Restored, packs []str
 		}
 		restart.Guests = append(restart.Guests, g.Pages())
 	}
-	return n.start(c, nil, &restart)
+	return n.start(c, nil, func(ctx context.Context, chain *pages.Chain) { chain.Search(ctx, restart) })
 }
 
 func (n *Node) tracking() tracking.Node {
 	return tracking.Node{Budget: n.Budget, Lazy: n.Lazy, Watchdog: n.Watchdog, Slack: watchdogSlack}
 }
 
-func (n *Node) start(c *guest.Cluster, record []byte, restart *pages.Restart) error {
+// start is Start. begin tells the new chain where the guests come from.
+func (n *Node) start(c *guest.Cluster, record []byte, begin func(context.Context, *pages.Chain)) error {
 	if record == nil {
 		if err := n.Host.Journal.DeleteRound(c.Name); err != nil { // the record of an earlier incarnation
 			return err
@@ -98,9 +101,7 @@ func (n *Node) start(c *guest.Cluster, record []byte, restart *pages.Restart) er
 		member: m, waiting: map[callKey][]chan answer{}, class: map[round.Epoch]fault.Class{},
 	}
 	r.worker = newWorker(r)
-	if restart != nil {
-		r.worker.chain.Search(ctx, *restart)
-	}
+	begin(ctx, r.worker.chain)
 	c.SetRounds(r)
 	go func() {
 		defer close(r.stopped)
@@ -131,7 +132,8 @@ func (n *Node) Recover() error {
 		if len(c.Residents()) == 0 {
 			continue
 		}
-		if err := n.Start(c, records[c.Name]); err != nil {
+		takeOver := func(_ context.Context, chain *pages.Chain) { chain.TakenOver = true }
+		if err := n.start(c, records[c.Name], takeOver); err != nil {
 			return err
 		}
 	}

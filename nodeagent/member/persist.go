@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -79,12 +80,12 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 	for _, g := range image.Guests {
 		for _, o := range g.Objects {
 			if ref, err := storage.RefOf(o); err == nil {
-				o.Guide = s.pages.Writer.Guide(ref)
+				o.Guide = cmp.Or(s.pages.Writer.Guide(ref), s.storedBases[ref].where.Guide())
 			}
 		}
 	}
 	s.countMemoryOnDisk()
-	image.Packs = result.Packs
+	image.Packs, image.Witnesses = result.Packs, s.node.Storage.Vouch(result.Witnesses)
 	image.StoredBytes = result.StoredBytes
 	image.NewUniqueBytes = result.NewUniqueBytes
 	return image, failpoint.Inject(ctx, failpoint.AgentAfterPersist)

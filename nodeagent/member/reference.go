@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"fermata/imageio/basefile"
+	"fermata/imageio/manifest"
 	"fermata/imageio/repository"
+	"fermata/imageio/tree"
 )
 
 // Limits for the base images that only guests on other nodes use. Each round reads their hashes from
@@ -15,6 +17,7 @@ import (
 const (
 	maxSharedFiles = 8
 	maxSharedBytes = 32 << 20 // describes 3 GiB
+	maxSharedPacks = maxSharedBytes / (basefile.PartPages * basefile.PageCost)
 	sharedBudget   = 2 * time.Second
 )
 
@@ -39,10 +42,12 @@ func (w *worker) chooseReferences(ctx context.Context, s *session, repo *reposit
 	defer cancel()
 	repo = repo.Within(ctx, 0)
 	room := min(maxSharedBytes, tables.Limit-tables.Bytes())
-	for _, f := range w.sharedFiles(ctx, s, repo) {
+	for _, shared := range w.sharedFiles(ctx, s, repo) {
+		f := shared.file
 		if s.refersTo(f) {
 			continue
 		}
+		repo.Sample(ctx, shared.packs)
 		if t, err := repo.TableOf(ctx, f, room); err == nil {
 			s.referred = append(s.referred, basefile.Known{File: f, Table: t})
 			room -= t.Bytes()
@@ -67,24 +72,31 @@ func (s *session) awaitTables(ctx context.Context) {
 	}
 }
 
-// sharedFiles returns base images of guests on other nodes that this node sees as well. It takes
-// them from the first checkpoint of this incarnation that it can read.
-func (w *worker) sharedFiles(ctx context.Context, s *session, repo *repository.Repository) []basefile.File {
+// sharedFile is a base image of guests on other nodes.
+type sharedFile struct {
+	file  basefile.File
+	packs []string // through which one of them refers to it, among others
+}
+
+// sharedFiles returns those that this node sees as well. It takes them from the first checkpoint of this incarnation
+// that it can read. A large cluster does without, or each node would read what all others have stored.
+func (w *worker) sharedFiles(ctx context.Context, s *session, repo *repository.Repository) []sharedFile {
 	if w.shared != nil || w.chain.Direct() == 0 {
 		return w.shared
 	}
-	m, err := repo.Manifest(ctx, s.cluster.Name, w.chain.Direct())
-	if err != nil {
-		return nil // it may have been deleted
+	m := repo.SmallManifest(ctx, manifest.Round{Cluster: s.cluster.Name, Epoch: w.chain.Direct()})
+	if m == nil {
+		return nil
 	}
-	w.shared = []basefile.File{}
+	w.shared = []sharedFile{}
 	asked := map[basefile.File]bool{}
 	for _, g := range m.Guests {
 		for _, listed := range g.Files {
 			f := basefile.File{Size: int64(listed.SizeBytes), Path: listed.Path}
 			_, _ = hex.Decode(f.SHA256[:], []byte(listed.SHA256)) // the manifest is valid
 			if !asked[f] && !s.refersTo(f) && len(w.shared) < maxSharedFiles && s.node.Images.Shares(ctx, f, listed.ModifiedUnixNS) {
-				w.shared = append(w.shared, f)
+				packs := tree.ListOf(m.Packs).Referring(repository.GuidesOf(g))
+				w.shared = append(w.shared, sharedFile{f, packs[:min(len(packs), maxSharedPacks)]})
 			}
 			asked[f] = true
 		}

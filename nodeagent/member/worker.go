@@ -10,7 +10,6 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"fermata/imageio/basefile"
 	"fermata/imageio/overlap"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
@@ -31,9 +30,9 @@ type worker struct {
 	session *session // state of the present round; nil if there is none
 	phase   phase    // phase of session; nil if the round cannot advance
 	chain   *pages.Chain
-	source  *tier.Source    // the cluster's way into the tier
-	shared  []basefile.File // see sharedFiles; nil until they are known
-	disks   overlap.Sample  // pages of the guests' disks, by leaf or by stored base image
+	source  *tier.Source   // the cluster's way into the tier
+	shared  []sharedFile   // see sharedFiles; nil until they are known
+	disks   overlap.Sample // pages of the guests' disks, by leaf or by stored base image
 
 	usage       map[string]usage // of each guest, when its last image was stored
 	storedBases map[repository.Ref]storedBase
@@ -56,7 +55,7 @@ func newWorker(r *Rounds) *worker {
 		rounds: r, wake: make(chan struct{}, 1), source: source,
 		storedBases: map[repository.Ref]storedBase{}, usage: map[string]usage{},
 		chain: &pages.Chain{
-			Cluster: name, Node: n.Host.Node, Tier: source,
+			Cluster: name, Node: n.Host.Node, Tier: source, Open: n.Storage.Within,
 			InTier:  func(epoch uint64) bool { return n.Tier.Holds(name, epoch) },
 			Durable: func(epoch uint64) { n.Wire.Plane.Durable(name, epoch) },
 		},

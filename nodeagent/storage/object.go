@@ -51,3 +51,13 @@ func RefOf(obj *api.ImageObject) (repository.Ref, error) {
 	ref.Size = int64(obj.SizeBytes)
 	return ref, nil
 }
+
+// GuidesOf returns the guides of all objects of some guests, for tree.PackList.
+func GuidesOf(guests []*api.GuestImage) (guides []string) {
+	for _, g := range guests {
+		for _, o := range g.GetObjects() {
+			guides = append(guides, o.GetGuide())
+		}
+	}
+	return guides
+}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -41,7 +42,8 @@ type Config struct {
 //
 // Concurrency: safe for use by several goroutines.
 type Repository struct {
-	cfg Config // immutable
+	cfg      Config      // immutable
+	coherent atomic.Bool // see isCoherent
 
 	mu      sync.Mutex
 	open    *repository.Repository // nil until the repository is open; guarded by mu
@@ -166,6 +168,9 @@ func (r *Repository) attempt(ctx context.Context) (*repository.Repository, error
 		var repo *repository.Repository
 		if err == nil {
 			repo, err = repository.Open(ctx, cfg)
+		}
+		if err == nil {
+			r.coherent.Store(isCoherent(cfg.Dir))
 		}
 		if errors.Is(err, repository.ErrNotRepository) { // the coordinator has found it, so only this node lacks it
 			err = fault.New(fault.Unavailable, "%s", repowatch.Missing(cfg.Dir))

@@ -8,6 +8,7 @@ import (
 
 	"fermata/imageio/manifest"
 	"fermata/imageio/repository"
+	"fermata/imageio/tree"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
@@ -87,6 +88,8 @@ func (s *Store) drain(ctx context.Context, req *api.DrainPartRequest, meter *sto
 	d := &drain{repo: repo, stored: Stable{Epoch: e.Epoch, Images: map[Object]*repository.Image{}}}
 	if p.GetNode() == s.cfg.Node {
 		d.known = s.stableOf(e.Cluster)
+	} else {
+		defer repo.Leave(repository.Holder{Cluster: e.Cluster, Node: p.GetNode()})
 	}
 	if err := d.open(ctx, e, req.GetBase(), image); err != nil {
 		return nil, err
@@ -94,6 +97,7 @@ func (s *Store) drain(ctx context.Context, req *api.DrainPartRequest, meter *sto
 	if err := d.store(ctx, image, meter, s.cfg.Pacer.Beside); err != nil {
 		return nil, errors.Join(err, d.writer.Abort())
 	}
+	image.Witnesses = s.cfg.Storage.Vouch(image.Witnesses)
 	s.mu.Lock()
 	if was, runs := s.stable[e.Cluster]; runs && was.Epoch <= e.Epoch && p.GetNode() == s.cfg.Node {
 		was.earlier, d.stored.earlier = nil, &was
@@ -109,13 +113,22 @@ func (d *drain) open(ctx context.Context, e manifest.Round, base uint64, image *
 	} else if err != nil {
 		return err
 	}
-	if err := d.repo.RefreshFor(ctx, e, image.GetPacks()...); err != nil {
-		return err
-	}
 	if d.reader, err = d.repo.NewGuidedReader(slices.Concat(image.GetPacks(), d.base.Packs)); err != nil {
 		return err
 	}
-	d.writer, err = d.repo.NewWriter(repository.WriterConfig{Cluster: e.Cluster, Epoch: e.Epoch, Node: image.GetNode()})
+	var guides []string
+	for _, g := range d.base.Guests {
+		if slices.ContainsFunc(image.GetGuests(), func(own *api.GuestImage) bool { return own.GetGuest() == g.Name }) {
+			guides = append(guides, repository.GuidesOf(g)...)
+		}
+	}
+	holder := repository.Holder{Cluster: e.Cluster, Node: image.GetNode()}
+	d.repo.Leave(holder) // the base replaces all earlier checkpoints
+	packs := slices.Concat(image.GetPacks(), tree.ListOf(d.base.Packs).Holding(guides))
+	if err := d.repo.Expect(holder, packs); err != nil {
+		return err
+	}
+	d.writer, err = d.repo.Begin(ctx, repository.WriterConfig{Cluster: e.Cluster, Epoch: e.Epoch, Node: image.GetNode()})
 	return err
 }
 
@@ -154,7 +167,7 @@ func (d *drain) store(
 		o.Guide = d.writer.Guide(d.stored.Images[key].Ref)
 	}
 	image.Packs, image.StoredBytes, image.NewUniqueBytes = result.Packs, result.StoredBytes, result.NewUniqueBytes
-	image.TierBytes, image.Crowded = 0, false
+	image.TierBytes, image.Crowded, image.Witnesses = 0, false, result.Witnesses
 	return nil
 }
 

@@ -10692,12 +10692,15 @@ type CreateGuestsRequest struct {
 	Peers  []*Peer      `protobuf:"bytes,5,rep,name=peers,proto3" json:"peers,omitempty"`
 	// images contains one image for each guest, in the order of guests. If it is empty, the guests
 	// boot.
-	Images   []*GuestImage `protobuf:"bytes,6,rep,name=images,proto3" json:"images,omitempty"`
-	Packs    []string      `protobuf:"bytes,7,rep,name=packs,proto3" json:"packs,omitempty"`        // packs that contain the images
-	Uplinks  []*Uplink     `protobuf:"bytes,8,rep,name=uplinks,proto3" json:"uplinks,omitempty"`    // uplinks that this node opens
-	Gateways []*Gateway    `protobuf:"bytes,20,rep,name=gateways,proto3" json:"gateways,omitempty"` // of the networks on which this node has guests
-	Disks    DiskLoading   `protobuf:"varint,9,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
-	Fencing  Fencing       `protobuf:"varint,10,opt,name=fencing,proto3,enum=fermata.v1.Fencing" json:"fencing,omitempty"`
+	Images []*GuestImage `protobuf:"bytes,6,rep,name=images,proto3" json:"images,omitempty"`
+	Packs  []string      `protobuf:"bytes,7,rep,name=packs,proto3" json:"packs,omitempty"` // packs that contain the images
+	// more_packs_in names a checkpoint as CLUSTER@EPOCH if packs has only some of its packs. The others may have further
+	// copies of pages.
+	MorePacksIn string      `protobuf:"bytes,34,opt,name=more_packs_in,json=morePacksIn,proto3" json:"more_packs_in,omitempty"`
+	Uplinks     []*Uplink   `protobuf:"bytes,8,rep,name=uplinks,proto3" json:"uplinks,omitempty"`    // uplinks that this node opens
+	Gateways    []*Gateway  `protobuf:"bytes,20,rep,name=gateways,proto3" json:"gateways,omitempty"` // of the networks on which this node has guests
+	Disks       DiskLoading `protobuf:"varint,9,opt,name=disks,proto3,enum=fermata.v1.DiskLoading" json:"disks,omitempty"`
+	Fencing     Fencing     `protobuf:"varint,10,opt,name=fencing,proto3,enum=fermata.v1.Fencing" json:"fencing,omitempty"`
 	// login_secret is the origin of the ssh keys of guests that boot; see protocol/login. It is equal on all nodes.
 	LoginSecret []byte        `protobuf:"bytes,19,opt,name=login_secret,json=loginSecret,proto3" json:"login_secret,omitempty"`
 	Memory      MemoryLoading `protobuf:"varint,30,opt,name=memory,proto3,enum=fermata.v1.MemoryLoading" json:"memory,omitempty"`
@@ -10787,6 +10790,13 @@ func (x *CreateGuestsRequest) GetPacks() []string {
 		return x.Packs
 	}
 	return nil
+}
+
+func (x *CreateGuestsRequest) GetMorePacksIn() string {
+	if x != nil {
+		return x.MorePacksIn
+	}
+	return ""
 }
 
 func (x *CreateGuestsRequest) GetUplinks() []*Uplink {
@@ -11932,8 +11942,11 @@ type NodeImage struct {
 	QemuVersion    string                 `protobuf:"bytes,7,opt,name=qemu_version,json=qemuVersion,proto3" json:"qemu_version,omitempty"`
 	TierBytes      uint64                 `protobuf:"varint,8,opt,name=tier_bytes,json=tierBytes,proto3" json:"tier_bytes,omitempty"` // size of those packs that are in the tier
 	Crowded        bool                   `protobuf:"varint,9,opt,name=crowded,proto3" json:"crowded,omitempty"`                      // the node or its partner asks for a drain, to make room
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// witnesses are a few of packs. With them, the node says that it has protected and seen all packs, on a file system
+	// without stale caches. The coordinator then checks only these before it commits.
+	Witnesses     []string `protobuf:"bytes,10,rep,name=witnesses,proto3" json:"witnesses,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeImage) Reset() {
@@ -12027,6 +12040,13 @@ func (x *NodeImage) GetCrowded() bool {
 		return x.Crowded
 	}
 	return false
+}
+
+func (x *NodeImage) GetWitnesses() []string {
+	if x != nil {
+		return x.Witnesses
+	}
+	return nil
 }
 
 type GuestImage struct {
@@ -14655,7 +14675,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05cards\x18\x03 \x03(\v2\x14.fermata.v1.PeerCardR\x05cards\"6\n" +
 	"\bPeerCard\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x10\n" +
-	"\x03mac\x18\x02 \x01(\fR\x03mac\"\x83\x05\n" +
+	"\x03mac\x18\x02 \x01(\fR\x03mac\"\xa7\x05\n" +
 	"\x13CreateGuestsRequest\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -14663,7 +14683,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06guests\x18\x04 \x03(\v2\x15.fermata.v1.GuestSpecR\x06guests\x12&\n" +
 	"\x05peers\x18\x05 \x03(\v2\x10.fermata.v1.PeerR\x05peers\x12.\n" +
 	"\x06images\x18\x06 \x03(\v2\x16.fermata.v1.GuestImageR\x06images\x12\x14\n" +
-	"\x05packs\x18\a \x03(\tR\x05packs\x12,\n" +
+	"\x05packs\x18\a \x03(\tR\x05packs\x12\"\n" +
+	"\rmore_packs_in\x18\" \x01(\tR\vmorePacksIn\x12,\n" +
 	"\auplinks\x18\b \x03(\v2\x12.fermata.v1.UplinkR\auplinks\x12/\n" +
 	"\bgateways\x18\x14 \x03(\v2\x13.fermata.v1.GatewayR\bgateways\x12-\n" +
 	"\x05disks\x18\t \x01(\x0e2\x17.fermata.v1.DiskLoadingR\x05disks\x12-\n" +
@@ -14760,7 +14781,7 @@ const file_fermata_proto_rawDesc = "" +
 	"done_bytes\x18\x01 \x01(\x04R\tdoneBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x02 \x01(\x04R\n" +
 	"totalBytes\x12+\n" +
-	"\x05image\x18\x03 \x01(\v2\x15.fermata.v1.NodeImageR\x05image\"\xc1\x02\n" +
+	"\x05image\x18\x03 \x01(\v2\x15.fermata.v1.NodeImageR\x05image\"\xdf\x02\n" +
 	"\tNodeImage\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12.\n" +
 	"\x06guests\x18\x02 \x03(\v2\x16.fermata.v1.GuestImageR\x06guests\x12\x14\n" +
@@ -14771,7 +14792,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\fqemu_version\x18\a \x01(\tR\vqemuVersion\x12\x1d\n" +
 	"\n" +
 	"tier_bytes\x18\b \x01(\x04R\ttierBytes\x12\x18\n" +
-	"\acrowded\x18\t \x01(\bR\acrowded\"\xf5\x02\n" +
+	"\acrowded\x18\t \x01(\bR\acrowded\x12\x1c\n" +
+	"\twitnesses\x18\n" +
+	" \x03(\tR\twitnesses\"\xf5\x02\n" +
 	"\n" +
 	"GuestImage\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x18\n" +

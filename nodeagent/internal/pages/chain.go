@@ -3,7 +3,6 @@ package pages
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"fermata/imageio/repository"
@@ -31,9 +30,14 @@ type Chain struct {
 	InTier func(epoch uint64) bool
 	// Durable lets the frames leave that have waited for a checkpoint.
 	Durable func(epoch uint64)
+	// Open returns the repository, whose operations end with ctx.
+	Open func(ctx context.Context) (*repository.Repository, error)
+	// TakenOver says that an earlier agent has run the guests. The first direct round resets it.
+	TakenOver bool
 
-	last   *Round  // that has begun last; may be nil
-	search *search // nil unless guests were restored, and no direct round has begun since
+	restored []string // packs from which the guests were made, until the first direct round
+	last     *Round   // that has begun last; may be nil
+	search   *search  // nil unless guests were restored, and no direct round has begun since
 
 	// Only Commit changes these:
 	kept   uint64    // epoch of the last round that was committed; 0: none
@@ -54,19 +58,14 @@ func (c *Chain) Begin(ctx context.Context, repo *repository.Repository, epoch ui
 	r := &Round{epoch: epoch, options: o, Lean: o.IsTransient() && time.Since(c.keptAt) < leanWithin}
 	var err error
 	if o.IsTransient() {
-		r.to, err = c.toTier(repo, o.Transient)
+		r.to, err = c.toTier(repo, epoch, o.Transient)
 	} else {
 		r.to, err = c.toRepository(ctx, repo, epoch)
 	}
 	if err != nil {
 		return nil, err
 	}
-	r.Writer, err = r.to.repo.NewWriter(repository.WriterConfig{Cluster: c.Cluster, Epoch: epoch, Node: c.Node})
-	if err != nil {
-		r.to.end()
-		return nil, fmt.Errorf("open writer: %w", err)
-	}
-	c.last = r
+	r.Writer, c.last = r.to.writer, r
 	return r, nil
 }
 
@@ -95,6 +94,9 @@ func (c *Chain) Commit(ctx context.Context, epoch uint64) error {
 	}
 	if t := r.options.Transient; !r.options.IsTransient() {
 		c.direct, c.stable = epoch, epoch
+		if r.finished != nil {
+			r.Writer.Committed()
+		}
 		c.Tier.SetStable(tier.Stable{Epoch: epoch, Images: r.images()})
 		c.Durable(epoch)
 	} else if c.stable = t.Base; t.Releases {
@@ -107,5 +109,10 @@ func (c *Chain) Commit(ctx context.Context, epoch uint64) error {
 	return errors.Join(errs...)
 }
 
-// Close ends the work in the background.
-func (c *Chain) Close() { c.endSearch() }
+// Close ends the work in the background, and spares other rounds the packs of these guests.
+func (c *Chain) Close() {
+	c.endSearch()
+	if repo, err := c.Open(context.Background()); err == nil {
+		repo.Leave(c.holder())
+	}
+}

@@ -13,7 +13,8 @@ import (
 
 // destination is where a round writes to.
 type destination struct {
-	repo *repository.Repository
+	repo   *repository.Repository
+	writer *repository.Writer
 	// fit returns what the destination can use of a base, which stays as it is.
 	fit func(at tier.Object, b *base) (fitted, error)
 	end func() // is called after the round
@@ -29,10 +30,20 @@ func (c *Chain) toRepository(ctx context.Context, repo *repository.Repository, e
 	if err := c.awaitSearch(ctx); err != nil {
 		return destination{}, err
 	}
-	if err := repo.RefreshFor(ctx, manifest.Round{Cluster: c.Cluster, Epoch: epoch}); err != nil {
-		return destination{}, fmt.Errorf("look for new packs: %w", err)
+	if c.TakenOver {
+		if err := repo.ExpectPrevious(manifest.Round{Cluster: c.Cluster, Epoch: epoch}, c.Node); err != nil {
+			return destination{}, fmt.Errorf("find the last checkpoint: %w", err)
+		}
 	}
-	return destination{repo: repo, end: func() {}, fit: func(_ tier.Object, b *base) (f fitted, err error) {
+	if err := repo.Expect(c.holder(), c.restored); err != nil {
+		return destination{}, err
+	}
+	c.TakenOver, c.restored = false, nil
+	w, err := repo.Begin(ctx, c.writerOf(epoch))
+	if err != nil {
+		return destination{}, err
+	}
+	return destination{repo: repo, writer: w, end: func() {}, fit: func(_ tier.Object, b *base) (f fitted, err error) {
 		if b.image != nil {
 			f.partial, err = repo.Fit(b.image, nil)
 		} else if f.partial = b.found.Load(); f.partial == nil {
@@ -43,7 +54,7 @@ func (c *Chain) toRepository(ctx context.Context, repo *repository.Repository, e
 }
 
 // toTier returns a destination whose images need no stable checkpoint but t.Base, because only that is kept for them.
-func (c *Chain) toTier(stable *repository.Repository, t round.Transient) (destination, error) {
+func (c *Chain) toTier(stable *repository.Repository, epoch uint64, t round.Transient) (destination, error) {
 	drained, known := c.Tier.Stable(t.Base)
 	moves, kept := c.stable != t.Base, c.kept
 	if moves && (c.stable == 0 || !known) {
@@ -53,11 +64,16 @@ func (c *Chain) toTier(stable *repository.Repository, t round.Transient) (destin
 	if err != nil {
 		return destination{}, err
 	}
+	w, err := repo.NewWriter(c.writerOf(epoch))
+	if err != nil {
+		end()
+		return destination{}, fmt.Errorf("open writer: %w", err)
+	}
 	c.Tier.ForgetGone()
 	if moves && !t.Releases {
 		c.Durable(t.Base)
 	}
-	return destination{repo: repo, end: end, fit: func(at tier.Object, b *base) (f fitted, err error) {
+	return destination{repo: repo, writer: w, end: end, fit: func(at tier.Object, b *base) (f fitted, err error) {
 		var onto *repository.Image
 		if moves {
 			onto = drained.Images[at]
@@ -70,4 +86,12 @@ func (c *Chain) toTier(stable *repository.Repository, t round.Transient) (destin
 		}
 		return f, err
 	}}, nil
+}
+
+func (c *Chain) holder() repository.Holder {
+	return repository.Holder{Cluster: c.Cluster, Node: c.Node}
+}
+
+func (c *Chain) writerOf(epoch uint64) repository.WriterConfig {
+	return repository.WriterConfig{Cluster: c.Cluster, Epoch: epoch, Node: c.Node}
 }

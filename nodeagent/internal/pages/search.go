@@ -6,10 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"fermata/imageio/manifest"
 	"fermata/imageio/pack"
 	"fermata/imageio/packstore"
-	"fermata/imageio/repository"
 	"fermata/imageio/tree"
 	"fermata/nodeagent/pacer"
 	"fermata/protocol/wait"
@@ -27,11 +25,8 @@ const (
 
 // Restart is the beginning of an incarnation from stored images.
 type Restart struct {
-	Epoch  uint64
 	Guests []*Guest
 	Packs  []string // from which they were made
-	// Open returns the repository, whose operations end with ctx.
-	Open func(ctx context.Context) (*repository.Repository, error)
 	// Failed learns why the next checkpoint reads guests in full.
 	Failed func(error)
 }
@@ -49,23 +44,23 @@ func (c *Chain) Search(ctx context.Context, r Restart) {
 	ctx, cancel := context.WithCancel(ctx)
 	delay, hurry := context.WithCancel(ctx)
 	s := &search{cancel: cancel, hurry: hurry, done: make(chan struct{})}
-	c.search = s
+	c.search, c.restored = s, r.Packs
 	go func() {
 		defer close(s.done)
 		defer hurry()
 		_ = wait.For(delay, searchDelay) // its early end is no error
-		if err := r.find(ctx, c.Cluster); err != nil && ctx.Err() == nil {
+		if err := c.find(ctx, r); err != nil && ctx.Err() == nil {
 			r.Failed(err)
 		}
 	}()
 }
 
-func (r Restart) find(ctx context.Context, cluster string) error {
-	repo, err := r.Open(ctx)
+func (c *Chain) find(ctx context.Context, r Restart) error {
+	repo, err := c.Open(ctx)
 	if err != nil || ctx.Err() != nil {
 		return err
 	}
-	errs := []error{repo.RefreshFor(ctx, manifest.Round{Cluster: cluster, Epoch: r.Epoch}, r.Packs...)}
+	errs := []error{repo.Expect(c.holder(), r.Packs), repo.Load(ctx, r.Packs)}
 	var wanted []*base
 	for _, g := range r.Guests {
 		errs = append(errs, g.with(ctx, func() error {

@@ -83,6 +83,7 @@ func (w *world) incarnate() {
 		w.chain.Close()
 	}
 	w.chain = &Chain{Cluster: "c", Node: "n", Tier: w, Durable: func(uint64) {}}
+	w.chain.Open = func(context.Context) (*repository.Repository, error) { return w.repo, nil }
 	w.tier, w.stable, w.stables = nil, nil, map[uint64]map[tier.Object]*repository.Image{}
 }
 
@@ -267,8 +268,7 @@ func (w *world) restart(k *checkpoint) {
 func (w *world) search(k *checkpoint) {
 	w.incarnate()
 	w.chain.Search(w.Context(), Restart{
-		Epoch: w.epoch, Guests: []*Guest{w.guest}, Packs: k.packs, Failed: func(error) {},
-		Open: func(context.Context) (*repository.Repository, error) { return w.repo, nil },
+		Guests: []*Guest{w.guest}, Packs: k.packs, Failed: func(error) {},
 	})
 }
 
