@@ -98,6 +98,14 @@ var answers = map[string]table{
 		{"n", samples("read_site_s")},
 		{"server, MiB", largest("anchor_peak_mib")},
 	}},
+	"calls": {result: "calls", command: "calls", by: []string{"nodes"}, columns: []column{
+		{"nodes", largest("nodes")},
+		{"a node's checkpoint", largest("later")},
+		{"commit, for each node", largest("commit_per_node")},
+		{"restart and checkpoint on a new node", largest("moved")},
+		{"stored again, %", largest("again_percent")},
+		{"manifest, MiB", largest("manifest_mib")},
+	}},
 	"conversion": {result: "conversion", command: "conversion", columns: []column{
 		{"files", median("files")},
 		{"`pull`, s", spread("pull_s")},

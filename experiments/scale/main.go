@@ -3,10 +3,10 @@
 // measures many batch jobs instead of one large cluster. With -clusters, it compares a scrape and the overview of
 // the web page with the commit of a checkpoint.
 //
-// The agents run the real state machine, but have no links to each other, and checkpoints store
-// nothing new. Their heartbeats list what the installed QEMU supports.
-// Messages, bytes and processor time are for one node and one checkpoint; the time
-// includes etcd and heartbeats.
+// The agents run the real state machine, but have no links to each other, and each checkpoint
+// stores a new page of each. Their heartbeats list what the installed QEMU supports.
+// Messages, bytes, calls on the repository and processor time are for one node and one checkpoint; the
+// time includes etcd and heartbeats.
 package main
 
 import (
@@ -96,13 +96,14 @@ type row struct {
 	Nodes  int     `json:"nodes"`
 	StartS float64 `json:"start_s"` // of the cluster
 
-	// Of checkpoints that store nothing new, from the command on:
+	// Of checkpoints that store one page of each node, from the command on:
 	LastCutMS result.Sample `json:"last_cut_ms"`
 	CommitMS  result.Sample `json:"commit_ms"` // until the answer
 	SkewMS    result.Sample `json:"skew_ms"`   // from the first cut to the last
 	// For each node and checkpoint. The coordinator's processor time includes etcd and heartbeats.
 	Messages float64 `json:"messages"`
 	Bytes    float64 `json:"bytes"`
+	Calls    float64 `json:"calls"` // of an agent on the repository
 	CPUMS    float64 `json:"cpu_ms"`
 
 	IdleCPUPercent float64       `json:"idle_cpu_percent"` // of one processor, between checkpoints
@@ -164,6 +165,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		result.AtMost(fmt.Sprintf("%d nodes: commit, ms", last.Nodes), 2000, last.CommitMS.Median()),
 		result.AtMost(fmt.Sprintf("processor time for each node, over that with %d nodes", first.Nodes), 1.3, last.CPUMS/first.CPUMS),
 		result.AtMost(fmt.Sprintf("bytes for each node, over those with %d nodes", first.Nodes), 1.3, last.Bytes/first.Bytes),
+		result.AtMost(fmt.Sprintf("calls for each node, over those with %d nodes", first.Nodes), 1.3, last.Calls/first.Calls),
 	}
 	return doc.Print(stdout, o.json, columns)
 }
@@ -176,6 +178,7 @@ var columns = []result.Column[row]{
 	{Name: "COMMIT ms", Cell: func(r row) string { return r.CommitMS.String() }},
 	{Name: "MESSAGES/NODE", Cell: func(r row) string { return fmt.Sprintf("%.1f", r.Messages) }},
 	{Name: "BYTES/NODE", Cell: func(r row) string { return fmt.Sprintf("%.0f", r.Bytes) }},
+	{Name: "CALLS/NODE", Cell: func(r row) string { return fmt.Sprintf("%.0f", r.Calls) }},
 	{Name: "CPU ms/NODE", Cell: func(r row) string { return fmt.Sprintf("%.2f", r.CPUMS) }},
 	{Name: "IDLE CPU %", Cell: func(r row) string { return fmt.Sprintf("%.1f", r.IdleCPUPercent) }},
 	{Name: "PEAK MiB", Cell: func(r row) string { return fmt.Sprintf("%.0f", r.PeakMiB) }},

@@ -70,15 +70,27 @@ func (s *site) observe(ctx context.Context, o options) (r row, err error) {
 func (s *site) checkpoints(ctx context.Context, n int, r *row) error {
 	s.traffic.messages.Store(0)
 	s.traffic.bytes.Store(0)
+	s.calls.Take()
 	used, err := s.cpu(func() (err error) {
 		for i := 0; i < n && err == nil; i++ {
+			s.dirty(i)
 			err = s.checkpoint(ctx, r)
 		}
 		return err
 	})
 	each := float64(n * s.nodes)
+	r.Calls = float64(s.calls.Take().Calls) / each
 	r.Messages, r.Bytes, r.CPUMS = float64(s.traffic.messages.Load())/each, float64(s.traffic.bytes.Load())/each, result.Milliseconds(used)/each
 	return err
+}
+
+// dirty gives the guest of each node a page that the repository does not have.
+func (s *site) dirty(turn int) {
+	for node, a := range s.agents {
+		for _, guest := range a.Guests(name) {
+			a.Write(name, guest, 0, fmt.Appendf(nil, "turn %d of node %d", turn, node))
+		}
+	}
 }
 
 func (s *site) checkpoint(ctx context.Context, r *row) error {

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/stats"
 
 	"fermata/coordinator/coordinatortest"
+	"fermata/experiments/internal/callcount"
 	"fermata/experiments/result"
 	"fermata/imageio/repository"
 	"fermata/protocol/api"
@@ -35,7 +36,8 @@ type site struct {
 	note         func(format string, args ...any)
 
 	traffic     traffic
-	coordinator *exec.Cmd // nil while it is not running
+	calls       *callcount.FS // of all agents on the repository
+	coordinator *exec.Cmd     // nil while it is not running
 	operator    api.OperatorClient
 	repository  *repository.Repository
 	agents      []agent
@@ -78,7 +80,7 @@ func (s *site) with(ctx context.Context, measure func() error) (err error) {
 			s.note("%s", log[max(len(log)-4096, 0):])
 		}
 	}()
-	s.repository = repo
+	s.repository, s.calls = repo, callcount.New()
 	s.run = func(a agent) { agents.Go(func() error { return a.Run(running) }) }
 	if err := s.grow(ctx, s.nodes); err != nil {
 		return err
@@ -89,7 +91,7 @@ func (s *site) with(ctx context.Context, measure func() error) (err error) {
 // grow starts agents until the site has so many nodes, and waits until all have registered.
 func (s *site) grow(ctx context.Context, nodes int) error {
 	for s.nodes = nodes; len(s.agents) < nodes; {
-		a, err := s.agent(ctx, fmt.Sprintf("n%04d", len(s.agents)+1), s.repository)
+		a, err := s.agent(ctx, fmt.Sprintf("n%04d", len(s.agents)+1))
 		if err != nil {
 			return err
 		}
@@ -137,14 +139,15 @@ func (s *site) dialAs(id *identity.Identity) (*grpc.ClientConn, error) {
 	return grpc.NewClient(s.address(), append(faultgrpc.DialOptions(), id.DialOption(identity.RoleCoordinator, ""), grpc.WithConnectParams(soon))...)
 }
 
-func (s *site) agent(ctx context.Context, name string, repo *repository.Repository) (agent, error) {
+func (s *site) agent(ctx context.Context, name string) (agent, error) {
 	id, err := s.identity(identity.RoleAgent, name)
 	if err != nil {
 		return agent{}, err
 	}
 	a, err := coordinatortest.New(ctx, coordinatortest.Config{
 		Name: name, MemoryBytes: 1 << 30, Coordinators: []string{s.address()}, Identity: id,
-		Shared: repo, RetryPause: time.Second, Stats: &s.traffic, // the pause of real agents
+		Repository: repository.Config{Dir: s.path("repository"), FS: s.calls, Workers: 1},
+		RetryPause: time.Second, Stats: &s.traffic, // the pause of real agents
 		Support: s.support,
 	})
 	return agent{a, id}, err
