@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"strings"
 	"testing"
 
 	"fermata/experiments/internal/cephfs"
@@ -10,49 +11,70 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-// Limits of the requests that reach the metadata server, for two nodes with a guest each.
-const (
-	mostForCheckpoint = 150
-	mostForRestart    = 150
-)
+// mostRequests limits what a checkpoint or a restart of two nodes asks of the metadata server.
+const mostRequests = 150
 
-// drillCeph runs drills on two nodes, and checks the requests that the first one counts. After a failure, the logs
-// outlast the test; that of the metadata server names each request.
-func drillCeph(t *testing.T, drills ...walker.Drill) {
+func onCeph(t *testing.T) walker.Config {
 	mustrun.Need(t, mustrun.Ceph)
 	cfg := prepared(t, "-ceph").Config
-	cfg.Drills = append([]walker.Drill{walker.CountRequests}, drills...)
 	cfg.Settings = plan.Settings{
 		Nodes: []plan.Memory{plan.Shared, plan.Shared}, CaptureMiB: 64, Compression: "s2", Guests: 2, GuestMiB: 32,
 		Disks: []plan.Disk{plan.Empty},
 	}
-	var err error
-	if cfg.Dir, err = os.MkdirTemp("", "walk-ceph-"); err != nil {
+	return cfg
+}
+
+// drill runs a drill on a new installation. After a failure, the logs outlast the test.
+func drill(t *testing.T, cfg walker.Config, d walker.Drill) walker.Tally {
+	dir, err := os.MkdirTemp("", "walk-ceph-")
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log("logs:", cfg.Dir)
-		} else if err := os.RemoveAll(cfg.Dir); err != nil {
+			t.Log("logs:", dir)
+		} else if err := os.RemoveAll(dir); err != nil {
 			t.Error(err)
 		}
 	})
+	cfg.Dir, cfg.Drill = dir, d
 	out, err := walkIn(t.Context(), cfg, t.Output())
 	if err != nil || out.Finding != nil {
-		t.Errorf("found %v, %v", out.Finding, err)
+		t.Fatalf("found %v, %v", out.Finding, err)
 	}
-	limits := map[string]int{walker.CheckpointRequests: mostForCheckpoint, walker.RestartRequests: mostForRestart}
-	for row, most := range limits {
-		if got := cephfs.Requests(out.Tally.Seen[row]); got.Total() == 0 || got.Total() > most {
-			t.Errorf("%s: %v, want 1 to %d", row, got, most)
+	return out.Tally
+}
+
+func wantFewRequests(t *testing.T, cfg walker.Config) {
+	seen := drill(t, cfg, walker.CountRequests).Seen
+	for _, row := range []string{walker.CheckpointRequests, walker.RestartRequests} {
+		if got := cephfs.Requests(seen[row]); got.Total() == 0 || got.Total() > mostRequests {
+			t.Errorf("%s: %v, want 1 to %d; ceph/mds.a.log names each", row, got, mostRequests)
 		}
 	}
 }
 
-// TestLong_CephRequests only counts. It takes about 1 minute.
-func TestLong_CephRequests(t *testing.T) { drillCeph(t) }
+// TestLong_CephRequests is the count of TestLong_Ceph alone. It takes about 1 minute.
+func TestLong_CephRequests(t *testing.T) { wantFewRequests(t, onCeph(t)) }
 
-// TestLong_Ceph checkpoints, restarts and prunes through the faults of a real file system. It takes about 6 minutes.
+// TestLong_Ceph checkpoints, restarts and prunes through the faults of a real file system. It takes about 5 minutes.
 func TestLong_Ceph(t *testing.T) {
-	drillCeph(t, walker.FrozenServer, walker.KilledServer, walker.EvictedClient, walker.OverQuota)
+	cfg := onCeph(t)
+	t.Run(string(walker.CountRequests), func(t *testing.T) { wantFewRequests(t, cfg) })
+	for _, d := range []walker.Drill{walker.FrozenServer, walker.KilledServer, walker.EvictedClient, walker.OverQuota} {
+		t.Run(string(d), func(t *testing.T) {
+			t.Parallel() // they mostly wait
+			drill(t, cfg, d)
+		})
+	}
+}
+
+// TestLong_WalkCeph takes up to 100 steps with each of three seeds. It takes about 13 minutes.
+func TestLong_WalkCeph(t *testing.T) {
+	needInstallation(t)
+	mustrun.Need(t, mustrun.Ceph)
+	args := strings.Fields("-ceph -seed 35 -seeds 3 -steps 100 -parallel 3 -keep-going -for 11m -at-least 25 -slow 2")
+	if err := run(t.Context(), args, t.Output(), t.Output()); err != nil {
+		t.Fatal(err)
+	}
 }

@@ -39,10 +39,10 @@ var drills = map[Drill]func(*act) error{
 	OverQuota:     (*act).exceedQuota,
 }
 
-func (w *walker) drill(ctx context.Context, d Drill) error {
-	w.log("DRILL %s", d)
+func (w *walker) drill(ctx context.Context) error {
+	w.log("DRILL %s", w.Drill)
 	a := w.alone(ctx, original)
-	return unexcused(a.inTurn(a.takePlain, a.swap, func() error { return drills[d](a) }))
+	return unexcused(a.inTurn(a.takePlain, a.swap, func() error { return drills[w.Drill](a) }))
 }
 
 // inTurn comes to rest after each part, and has the guests check all that they have, and change some of it.

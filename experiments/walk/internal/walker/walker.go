@@ -39,7 +39,7 @@ type Config struct {
 	Favour   []string  // steps to take often
 	Settings plan.Settings
 	Script   []plan.Move // if set, replaces the moves of the seed
-	Drills   []Drill     // likewise; they need Ceph
+	Drill    Drill       // likewise; it needs Ceph
 }
 
 // walker is a walk in progress.
@@ -123,12 +123,12 @@ func (w *walker) walk(ctx context.Context) error {
 			return err
 		}
 	}
-	for _, d := range w.Drills {
-		if err := w.drill(ctx, d); err != nil {
+	if w.Drill != "" {
+		if err := w.drill(ctx); err != nil {
 			return err
 		}
 	}
-	for w.Script == nil && w.Drills == nil && w.tally.Moves < w.Steps && w.hasTime() {
+	for w.Script == nil && w.Drill == "" && w.tally.Moves < w.Steps && w.hasTime() {
 		if err := w.move(ctx, chooser.Next()); err != nil {
 			return err
 		}
