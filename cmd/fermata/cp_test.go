@@ -130,7 +130,7 @@ func TestCopy_LeavesNoPartWhenItIsCutShort(t *testing.T) {
 		from, place string
 		status      int
 		want        string
-	}{{huge, "demo/a:", 130, "interrupted"}, {"demo/a:huge", "", 130, "interrupted"}, {"demo/a:huge", "", 11, "rolled"}} {
+	}{{huge, "demo/a:", 130, "interrupted"}, {"demo/a:huge", "", 130, "interrupted"}, {"demo/a:huge", "", 11, "demo@1"}} {
 		to := t.TempDir()
 		cmd := asProcess(t, s, "cp", c.from, c.place+to)
 		_, end := begin(t, cmd)

@@ -318,7 +318,7 @@ func TestForward_CarriesHalfClosedConnectionsAndOutlastsARollback(t *testing.T) 
 		}
 	}
 	noErr(t, cmd.Process.Signal(os.Interrupt))
-	wantEnd(t, end(), 0, "cluster demo was rolled back")
+	wantEnd(t, end(), 0, "cluster demo was restarted")
 }
 
 func TestForward_LogsInForAPortOnLoopback(t *testing.T) {

@@ -51,7 +51,7 @@ func TestPorts_ResetClientsAtARollbackAndLogInAgain(t *testing.T) {
 	client, _ := r.connect()
 	guests.RollBack()
 	r.wantReset(client, "")
-	if err := r.nextFailure(); !strings.Contains(err.Error(), "rolled back") {
+	if err := r.nextFailure(); !strings.Contains(err.Error(), "restarted from") {
 		t.Errorf("reported %v, want the rollback", err)
 	}
 	guests.Refuse("a", 1)
