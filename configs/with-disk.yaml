@@ -21,7 +21,8 @@ guests:
         # What happens when a write fails. enospc, the default, pauses the guest while the
         # node's disk or the quota is full, and reports other errors to the guest. stop pauses
         # it at every error, and report reports every error to it. rerror does the same for
-        # reads: report (the default) or stop.
+        # reads: report (the default) or stop. A guest waits in any case while it cannot read
+        # the file at path.
         werror: enospc
         rerror: report
     nics:

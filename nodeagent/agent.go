@@ -145,6 +145,7 @@ func (a *Agent) assemble(p parts) {
 	files := hostfile.NewFiles(rules, hostfile.AnswerBudget)
 	a.exemptClusters(files, p.journal)
 	images := hostfile.NewImages(files, p.journal, background.Beside)
+	a.host.Images = images
 	a.limitTables(images.Tables())
 	repo := a.cfg.Repository
 	repo.Bases, repo.IndexLent = images, images.Tables().Bytes

@@ -66,6 +66,9 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 			if marks := g.Marks(); marks.Reason != "" {
 				s.Reason, s.Held = strings.TrimPrefix(s.Reason+"; "+marks.Reason, "; "), marks.Holds || marks.Frozen
 			}
+			if hung := g.HungRead(); hung != "" {
+				s.Reason, s.AwaitsImage = strings.TrimPrefix(s.Reason+"; "+hung, "; "), true
+			}
 			addEnding(s, c.Ending(g))
 			info.Guests = append(info.Guests, s)
 			wg.Go(func() { a.askMachine(ctx, c, g, s) })
@@ -146,6 +149,7 @@ func (a *Agent) askMachine(ctx context.Context, c *guest.Cluster, g *guest.Guest
 			s.State = api.GuestState_GUEST_STATE_PAUSED
 		case vmm.StatusIOError, vmm.StatusFailed:
 			s.State, s.Reason = api.GuestState_GUEST_STATE_PAUSED, explanation
+			s.AwaitsImage = g.AwaitsImage()
 			if status == vmm.StatusFailed && explanation != "" {
 				s.Ending = api.GuestEnding_GUEST_ENDING_HUNG
 			}

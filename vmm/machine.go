@@ -182,6 +182,11 @@ type DiskWatcher interface {
 type DiskError struct {
 	Disk    string // name in the configuration; for an adopted machine, the monitor's name
 	NoSpace bool   // whether the host has run out of space; false means any other error
+
+	// Image is the path of the disk's read-only image that the host could not read, or empty.
+	Image  string
+	Cause  string // the text of that error, if it is known
+	Unsure bool   // the file that receives the disk's writes may have failed instead of Image
 }
 
 // Status is the run state of a guest. The zero value is not a status.

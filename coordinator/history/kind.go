@@ -45,7 +45,7 @@ const (
 	GuestPanicked     = "guest-panicked"
 	GuestHung         = "guest-hung"
 	GuestReset        = "guest-reset"
-	GuestWaiting      = "guest-waiting" // for lazy memory that does not arrive
+	GuestWaiting      = "guest-waiting" // for lazy memory that does not arrive, or for a base image
 	GuestPoweredOff   = "guest-powered-off"
 	FaultEnded        = "fault-ended" // one that was injected
 	Fenced            = "fenced"

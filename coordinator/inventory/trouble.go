@@ -49,7 +49,7 @@ func troublesOf(info *api.NodeInfo) (all []trouble, texts []string) {
 		}
 		if ended {
 			add(trouble{kind, g.GetCluster(), g.GetName(), g.GetEpoch(), 0}, g.GetReason())
-		} else if g.GetMemory().GetWaiting() {
+		} else if g.GetMemory().GetWaiting() || g.GetAwaitsImage() {
 			add(trouble{history.GuestWaiting, g.GetCluster(), g.GetName(), g.GetEpoch(), 0}, g.GetReason())
 		}
 	}

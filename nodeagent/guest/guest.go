@@ -51,7 +51,8 @@ type Guest struct {
 	struck      struck      // see Marks and TakeTurn
 	incarnation incarnation // see Over and Replaced
 
-	pages atomic.Pointer[pages.Guest] // see Pages
+	pages atomic.Pointer[pages.Guest]  // see Pages
+	reads atomic.Pointer[pendingReads] // see HungRead
 
 	endTool  func() // stops serving the guest's tool; nil if it has none
 	endWatch func() // stops what Watch started; nil if it is not running

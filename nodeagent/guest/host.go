@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/internal/ram"
 	"fermata/nodeagent/journal"
 	"fermata/protocol/fault"
@@ -35,6 +36,9 @@ type Config struct {
 // Concurrency: safe for use by several goroutines.
 type Host struct {
 	Config // immutable
+
+	// Images opens base images again after an outage. Set it before WatchStalls.
+	Images *hostfile.Images
 
 	mu       sync.Mutex
 	clusters map[string]*Cluster // guarded by mu

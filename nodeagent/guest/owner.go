@@ -96,6 +96,8 @@ func (g launched) noSpaceReason(disk string) string {
 
 func (g launched) stallAdvice(s *stall) string {
 	switch {
+	case s.outage != nil:
+		return "the guest continues by itself when the file is back, also after a remount"
 	case s.spoilt:
 		return fmt.Sprintf("QEMU does not recover from that, so repair the storage of %s or make room on it, "+
 			"and use `fermata rollback %s`", g.Dir, g.Cluster)

@@ -1,10 +1,12 @@
 package guest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -39,8 +41,9 @@ const (
 // one of the guest's disks, or because the guest or KVM has failed. The guest has not ended: its QEMU
 // still exists, and somebody may resume or reset it.
 type stall struct {
-	failed bool // the cause is not a disk error, so the agent does not try to resume the guest
-	spoilt bool // a flush has failed although there was room; see flushFails
+	failed bool    // the cause is not a disk error, so the agent does not try to resume the guest
+	spoilt bool    // a flush has failed although there was room; see flushFails
+	outage *outage // nil unless the guest awaits a base image
 	since  time.Time
 	reason string        // reason for the operator; follows "is paused: "
 	class  fault.Class   // class of the error when a call needs the guest to run
@@ -54,6 +57,8 @@ type stall struct {
 func (h *Host) WatchStalls(ctx context.Context) {
 	ticker := time.NewTicker(stallPoll)
 	defer ticker.Stop()
+	var attendants sync.WaitGroup
+	defer attendants.Wait()
 	for {
 		select {
 		case <-ctx.Done():
@@ -68,7 +73,12 @@ func (h *Host) WatchStalls(ctx context.Context) {
 			}
 			for _, guest := range c.Guests() {
 				if !guest.Marks().Frozen {
-					g.Go(func() error { h.lookAt(ctx, c, guest); return nil })
+					g.Go(func() error {
+						h.lookAtReads(guest, time.Now())
+						h.lookAt(ctx, c, guest)
+						h.attend(ctx, &attendants, c, guest)
+						return nil
+					})
 				}
 			}
 		}
@@ -81,23 +91,29 @@ func (h *Host) lookAt(ctx context.Context, c *Cluster, g *Guest) {
 	ctx, cancel := context.WithTimeout(ctx, StatusBudget)
 	defer cancel()
 	log := h.Log.With("cluster", c.Name, "guest", g.Spec.Name)
+	known := c.stallOf(g)
 	status, now, err := h.askStall(ctx, c, g)
 	if err != nil {
 		return // the next call that needs the monitor reports the error
 	}
-	switch known := c.stallOf(g); {
+	switch {
 	case now == nil && known == nil:
 	case now == nil:
 		c.endStall(g)
 		h.Tell()
 		log.Info("guest is no longer stalled", "status", status.String(), "stood-still", time.Since(known.since).Round(time.Millisecond))
+	case !now.failed && known != nil && known.outage != nil: // see attend
 	case now != known:
 		c.setStall(g, now)
-		h.Tell()
-		log.Error("guest has stalled", "reason", now.reason, "advice", g.Owner().stallAdvice(now))
+		h.reportStall(g, now)
 	case !now.failed && g.Owner().retryDue(now):
 		h.retry(ctx, c, g, *now)
 	}
+}
+
+func (h *Host) reportStall(g *Guest, s *stall) {
+	h.Tell()
+	h.Log.Error("guest has stalled", "cluster", g.Cluster, "guest", g.Spec.Name, "reason", s.reason, "advice", g.Owner().stallAdvice(s))
 }
 
 // askStall returns the status of a guest, and its stall or nil. That is the recorded stall as long as
@@ -128,26 +144,38 @@ func (h *Host) diskStall(ctx context.Context, c *Cluster, g *Guest) *stall {
 	if s := c.stallOf(g); s != nil && !s.failed {
 		return s
 	}
+	disks, err := g.Machine.DiskErrors(ctx)
+	if len(disks) == 0 { // the guest runs again already, or its monitor does not answer
+		h.Log.Debug("disk errors unknown", "cluster", g.Cluster, "guest", g.Spec.Name, "error", err)
+	}
+	return stallFor(g, disks)
+}
+
+// stallFor returns a new stall for the errors of a guest's disks.
+func stallFor(g *Guest, disks []vmm.DiskError) *stall {
 	s := &stall{since: time.Now(), wait: firstRetry, class: fault.NoSpace, room: roomFor(g)}
 	s.next = s.since.Add(s.wait)
-	disks, err := g.Machine.DiskErrors(ctx)
 	var reasons []string
 	for _, d := range disks {
+		if awaitsImage(g, d) {
+			s.outage, reasons = &outage{}, append(reasons, imageReason(d))
+			continue
+		}
 		if !d.NoSpace {
 			s.class = fault.Invalid
 		}
 		reasons = append(reasons, diskReason(g, d))
 	}
-	s.reason = strings.Join(reasons, ", ")
-	if len(reasons) == 0 { // the guest runs again already, or its monitor does not answer
-		h.Log.Debug("disk errors unknown", "cluster", g.Cluster, "guest", g.Spec.Name, "error", err)
-		s.reason = unknownStall
+	if s.outage != nil {
+		s.class = fault.Unavailable
 	}
+	s.reason = cmp.Or(strings.Join(reasons, ", "), unknownStall)
 	return s
 }
 
 const (
 	unknownStall = "the node could not read or write one of its disks"
+	spoiltReason = "the node cannot flush one of its disks"
 	quotaReached = "its quota of" // marks the reason of a disk without quota left; no name contains spaces
 )
 
@@ -175,10 +203,21 @@ func (s *stall) due(g *Guest) bool {
 
 // retry resumes a guest. QEMU then repeats the disk request that has failed.
 func (h *Host) retry(ctx context.Context, c *Cluster, g *Guest, s stall) {
+	if _, shared := g.readsSharedImages(); shared && !s.spoilt { // by now, the cause may be another
+		disks, err := g.Machine.DiskErrors(ctx)
+		if err != nil {
+			return
+		}
+		if now := stallFor(g, disks); now.outage != nil {
+			c.setStall(g, now)
+			h.reportStall(g, now)
+			return
+		}
+	}
 	s.wait, s.room = min(2*s.wait, longestRetry), roomFor(g)
 	s.next = time.Now().Add(s.wait)
 	if !s.spoilt && s.room > roomLeft && !strings.Contains(s.reason, quotaReached) && flushFails(ctx, g) {
-		s.spoilt, s.reason = true, "the node cannot flush one of its disks"
+		s.spoilt, s.reason = true, spoiltReason
 		defer h.Tell()
 		h.Log.Error("guest cannot continue", "cluster", c.Name, "guest", g.Spec.Name, "advice", g.Owner().stallAdvice(&s))
 	}

@@ -39,6 +39,8 @@ func NewImages(files *Files, j *journal.Journal, pace func(work func() error) er
 type Bases struct {
 	mu    sync.Mutex
 	files []*api.BaseFile // nil until the images have been identified; guarded by mu
+
+	used map[string]*qemu.Image // by disk; see Use; guarded by mu, and never changed in place
 }
 
 // Load sets the base images from the guest's journal record.
@@ -98,8 +100,8 @@ func (m *Images) Learn(ctx context.Context, cluster string, guest *api.GuestSpec
 
 // identify returns the base images of disks with their digests, each disk's top image first. It
 // reads images whose digest is not stored. If then is not nil, it returns an error instead if a size
-// differs from then.
-func (m *Images) identify(ctx context.Context, disks []*api.DiskSpec, then []*api.BaseFile) ([]*api.BaseFile, error) {
+// differs from then. Otherwise it returns one unless the files are those in used.
+func (m *Images) identify(ctx context.Context, disks []*api.DiskSpec, then []*api.BaseFile, used map[string]*qemu.Image) ([]*api.BaseFile, error) {
 	var files []*api.BaseFile
 	for _, d := range disks {
 		var paths []string // of the files that QEMU uses; a copy elsewhere says nothing about them
@@ -109,6 +111,8 @@ func (m *Images) identify(ctx context.Context, disks []*api.DiskSpec, then []*ap
 		chain, err := m.files.openChainAt(ctx, d.Path, qemu.DiskFormat(d.Format), paths)
 		if err == nil && then != nil {
 			err = m.sameSizes(ctx, ofDisk(d.Name, then), chain, creation)
+		} else if err == nil {
+			err = sameFiles(used[d.Name], chain)
 		}
 		if err == nil {
 			var of []*api.BaseFile
@@ -154,9 +158,9 @@ func (m *Images) Below(ctx context.Context, cluster, guest string, disks []*api.
 		return nil, nil
 	}
 	then.mu.Lock()
-	known := then.files
+	known, used := then.files, then.used
 	then.mu.Unlock()
-	now, err := m.identify(m.files.For(ctx, cluster), disks, known)
+	now, err := m.identify(m.files.For(ctx, cluster), disks, known, used)
 	if err != nil {
 		return nil, err
 	}

@@ -45,7 +45,7 @@ func (f *Files) openChainAt(ctx context.Context, path string, format qemu.DiskFo
 		if err != nil {
 			return top, err
 		}
-		image.Device = isDevice(st)
+		image.Device, image.Shared = isDevice(st), stampOf(st)
 		if format != qemu.QCOW2 {
 			return top, nil
 		}

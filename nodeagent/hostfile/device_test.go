@@ -25,7 +25,7 @@ func TestImages_ReadADeviceOncePerRequest(t *testing.T) {
 	identify := func(known []*api.BaseFile, want int) []*api.BaseFile {
 		t.Helper()
 		m.ForgetDevices()
-		found, err := m.identify(t.Context(), disks, known)
+		found, err := m.identify(t.Context(), disks, known, nil)
 		if err != nil || reads != want || found[1].SizeBytes != 1<<20 {
 			t.Fatalf("%v, %v after %d reads, want 1 MiB after %d", found, err, reads, want)
 		}

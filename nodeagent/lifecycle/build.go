@@ -69,6 +69,7 @@ func (b *builder) make(ctx context.Context, l loader) (err error) {
 		return err
 	}
 	g.Image.Store(b.image)
+	g.Bases.Use(g.Machine.State().Config.Disks)
 	rec.Created, rec.Lacked, rec.Bases = true, g.Lacked, g.Bases.Record()
 	rec.Quiesced = b.image != nil && g.Spec.Hooks != nil // as it was at the cut
 	if err := k.Host.Journal.PutGuest(rec); err != nil {

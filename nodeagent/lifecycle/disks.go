@@ -42,6 +42,9 @@ func (b *builder) placeDisk(ctx context.Context, spec *api.DiskSpec) (qemu.Disk,
 	if g := b.guest.Spec; err == nil && b.image == nil { // a checkpoint needs its images as they are
 		err = b.keeper.Files.CheckContent(ctx, base, g.Kernel != "" || spec != g.Disks[0])
 	}
+	if err == nil {
+		err = b.keeper.Files.Lock(ctx, base)
+	}
 	if err == nil && spec.Image != "" {
 		base, err = b.openStored(ctx, spec)
 	}
@@ -51,6 +54,7 @@ func (b *builder) placeDisk(ctx context.Context, spec *api.DiskSpec) (qemu.Disk,
 	d := diskOf(b.guest, spec)
 	if spec.ReadOnly {
 		d.Backing, d.Device, d.Server, d.File, d.Header = base.Backing, base.Device, base.Server, base.File, base.Header
+		d.Shared = base.Shared
 		return d, nil
 	}
 	d.Backing = base

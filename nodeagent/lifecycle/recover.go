@@ -135,11 +135,12 @@ func (k *Keeper) recoverGuest(ctx context.Context, rec journal.Guest, known wire
 	}
 	switch err := k.takeBack(ctx, c, g, rec, known); {
 	case err == nil:
+		g.Bases.Load(rec.Bases)
+		g.Bases.Use(state.Config.Disks)
 		k.Host.OpenTool(c, g)
 		k.Host.OpenHooks(g, rec.Quiesced)
 		c.Complete(g)
 		k.Host.Watch(c, g)
-		g.Bases.Load(rec.Bases)
 		k.identifyLater(g)
 		log.Info("guest recovered", "pid", g.Machine.PID())
 	case errors.Is(err, vmm.ErrGone):

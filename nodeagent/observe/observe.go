@@ -22,7 +22,7 @@ type Observer struct {
 	failures, faults               *prometheus.CounterVec
 	frames, drops, refusals        *prometheus.CounterVec
 	lazyBytes, faultWait           prometheus.Counter
-	guests, missing, tier          *prometheus.GaugeVec
+	guests, waiting, missing, tier *prometheus.GaugeVec
 	held, isolated, leaseEnd       prometheus.Gauge
 
 	counted map[reading]uint64 // in the latest report; nil before the first; only Reported uses it
@@ -50,6 +50,7 @@ func New(to prometheus.Registerer) (*Observer, error) {
 		faultWait: r.counters("write_fault_wait_seconds_total", "Time that guests have lost to write faults.").
 			WithLabelValues(),
 		guests:   r.gauges("guests", "Guests on the node.", "state"),
+		waiting:  r.gauges("guests_waiting", "Guests that wait for a base image (image) or for lazy memory (memory).", "kind"),
 		missing:  r.gauges("lazy_missing_bytes", "Data that running guests still need from the repository.", "kind"),
 		tier:     r.gauges("tier_bytes", "Space in the node's tier.", "state"),
 		held:     r.gauges("frames_waiting", "Frames that wait for a guest or for a checkpoint.").WithLabelValues(),

@@ -46,9 +46,16 @@ func (o *Observer) Reported(node *api.NodeInfo) {
 	}
 	t := tally{before: o.counted, now: make(map[reading]uint64, len(o.counted))}
 	states := map[api.GuestState]float64{}
+	awaited := map[string]float64{"image": 0, "memory": 0}
 	var memory, disks, waiting uint64
 	for _, g := range node.GetGuests() {
 		states[g.GetState()]++
+		if g.GetAwaitsImage() {
+			awaited["image"]++
+		}
+		if g.GetMemory().GetWaiting() {
+			awaited["memory"]++
+		}
 		memory, disks = memory+g.GetMemory().GetMissingBytes(), disks+g.GetDiskMissingBytes()
 		of := func(part string, sum prometheus.Counter) reading {
 			return reading{g.GetCluster(), g.GetName(), part, sum}
@@ -84,6 +91,9 @@ func (o *Observer) Reported(node *api.NodeInfo) {
 	o.counted = t.now
 	for state, name := range stateNames {
 		o.guests.WithLabelValues(name).Set(states[state])
+	}
+	for kind, guests := range awaited {
+		o.waiting.WithLabelValues(kind).Set(guests)
 	}
 	o.missing.WithLabelValues("memory").Set(float64(memory))
 	o.missing.WithLabelValues("disk").Set(float64(disks))

@@ -6452,6 +6452,7 @@ type GuestStatus struct {
 	Memory           *MemoryArrival         `protobuf:"bytes,30,opt,name=memory,proto3" json:"memory,omitempty"`                                   // set if its memory was restored lazily
 	Held             bool                   `protobuf:"varint,31,opt,name=held,proto3" json:"held,omitempty"`                                      // an injected fault keeps it stopped
 	Resets           *GuestResets           `protobuf:"bytes,32,opt,name=resets,proto3" json:"resets,omitempty"`                                   // absent if it has not reset in this incarnation, or if its agent is too old to report it
+	AwaitsImage      bool                   `protobuf:"varint,33,opt,name=awaits_image,json=awaitsImage,proto3" json:"awaits_image,omitempty"`     // a base image outside the repository fails or hangs; reason says which
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -6610,6 +6611,13 @@ func (x *GuestStatus) GetResets() *GuestResets {
 		return x.Resets
 	}
 	return nil
+}
+
+func (x *GuestStatus) GetAwaitsImage() bool {
+	if x != nil {
+		return x.AwaitsImage
+	}
+	return false
 }
 
 // GuestResets says how often a guest has booted again in its present incarnation.
@@ -10346,7 +10354,8 @@ type DiskSpec struct {
 	//	stop: pause the guest at any error
 	//	report: report the error to the guest
 	//
-	// The default is enospc for writes and report for reads.
+	// The default is enospc for writes and report for reads. If the file at path cannot be read, the guest is
+	// paused in any case, except for a write with werror report.
 	Werror     string `protobuf:"bytes,5,opt,name=werror,proto3" json:"werror,omitempty"`
 	Rerror     string `protobuf:"bytes,6,opt,name=rerror,proto3" json:"rerror,omitempty"`
 	QuotaBytes uint64 `protobuf:"varint,7,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"` // largest size of the overlay; 0: no limit
@@ -14219,7 +14228,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x11job_ended_unix_ns\x18\x0e \x01(\x03R\x0ejobEndedUnixNs\x12*\n" +
 	"\x04tier\x18\x0f \x01(\v2\x16.fermata.v1.TierStatusR\x04tier\x12\x1d\n" +
 	"\n" +
-	"waits_with\x18\x10 \x01(\tR\twaitsWith\"\xd7\x04\n" +
+	"waits_with\x18\x10 \x01(\tR\twaitsWith\"\xfa\x04\n" +
 	"\vGuestStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12,\n" +
@@ -14240,7 +14249,8 @@ const file_fermata_proto_rawDesc = "" +
 	"pinnedCpus\x121\n" +
 	"\x06memory\x18\x1e \x01(\v2\x19.fermata.v1.MemoryArrivalR\x06memory\x12\x12\n" +
 	"\x04held\x18\x1f \x01(\bR\x04held\x12/\n" +
-	"\x06resets\x18  \x01(\v2\x17.fermata.v1.GuestResetsR\x06resets\"d\n" +
+	"\x06resets\x18  \x01(\v2\x17.fermata.v1.GuestResetsR\x06resets\x12!\n" +
+	"\fawaits_image\x18! \x01(\bR\vawaitsImage\"d\n" +
 	"\vGuestResets\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12 \n" +
 	"\flast_unix_ns\x18\x02 \x01(\x03R\n" +

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/internal/imagelock"
 	"fermata/vmm/filetype"
 	"fermata/vmm/qcow2"
 )
@@ -107,13 +108,6 @@ func Claim(path string) (*os.File, error) {
 	return f, nil
 }
 
-// QEMU holds a shared lock on one byte of an image while it may write, and on another one while
-// nobody else may (raw_apply_lock_bytes in block/file-posix.c).
-const (
-	writesByte        = 101
-	forbidsWritesByte = 201
-)
-
 // lock checks that f can be an image, and excludes writers in the way that QEMU does. On a file
 // system without locks, only Unchanged notices them.
 func lock(f *os.File) (fs.FileInfo, error) {
@@ -127,10 +121,8 @@ func lock(f *os.File) (fs.FileInfo, error) {
 	if !info.Mode().IsRegular() && info.Mode().Type() != fs.ModeDevice {
 		return nil, fmt.Errorf("%s is neither a file nor a block device", f.Name())
 	}
-	_ = unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK, Start: forbidsWritesByte, Len: 1})
-	writer := unix.Flock_t{Type: unix.F_WRLCK, Start: writesByte, Len: 1}
-	if unix.FcntlFlock(f.Fd(), unix.F_OFD_GETLK, &writer) == nil && writer.Type != unix.F_UNLCK {
-		return nil, fmt.Errorf("%s is %w: QEMU or one of its tools has opened it for writing", f.Name(), ErrInUse)
+	if err := imagelock.Read(f); err != nil {
+		return nil, fmt.Errorf("%s is %w: %w", f.Name(), ErrInUse, err)
 	}
 	return info, nil
 }

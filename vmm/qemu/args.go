@@ -70,7 +70,7 @@ func (c Config) arguments(version qmp.Version) []string {
 	for i, port := range c.ports() {
 		args = append(args, "-chardev", fmt.Sprintf("socket,id=%s,fd=%d,server=on,wait=off", port.id, c.portFD(i)))
 	}
-	for _, d := range c.devices() {
+	for _, d := range c.waiting().devices() {
 		args = append(args, "-device", d)
 	}
 	if c.WatchdogDevice {

@@ -138,6 +138,9 @@ type Config struct {
 	Incoming bool       `json:"incoming,omitempty"` // wait for LoadDevices
 	Save     SaveMethod `json:"save,omitempty"`
 
+	// MarksOutages is that of probe.Info. Launch sets it.
+	MarksOutages bool `json:"marks_outages,omitempty"`
+
 	// Info is an earlier result of probe.Binary. It saves Launch from starting a second
 	// QEMU process to probe the binary. It is ignored if the binary has changed since.
 	// Optional.
@@ -162,6 +165,11 @@ type Disk struct {
 	// served). QEMU uses it until Machine.LeaveServer, and waits whenever it does not answer.
 	Server string `json:"server,omitempty"`
 
+	// Shared, unless nil, says that the file of a read-only disk is on storage that may fail for a while. A read error
+	// then stops the guest; see Machine.ReplaceImages. QEMU does not lock such a file, because its file system may have
+	// no locks. The caller locks File instead.
+	Shared *Stamp `json:"shared,omitempty"`
+
 	// QuotaBytes is the maximum size of the file at Path. The file already has that size,
 	// with holes, and QEMU cannot write beyond it. A multiple of 512; 0 means no limit.
 	QuotaBytes uint64 `json:"quota_bytes,omitempty"`
@@ -184,6 +192,7 @@ type Image struct {
 	Backing *Image     `json:"backing,omitempty"`
 	Device  bool       `json:"device,omitempty"` // like Disk.Device
 	Server  string     `json:"server,omitempty"` // like Disk.Server
+	Shared  *Stamp     `json:"shared,omitempty"` // like Disk.Shared
 
 	File   *os.File      `json:"-"` // like Disk.File, open for reading
 	Header *qcow2.Header `json:"-"` // like Disk.Header

@@ -11,6 +11,7 @@ import (
 
 	"fermata/vmm"
 	"fermata/vmm/qcow2"
+	"fermata/vmm/qemu/internal/outage"
 	"fermata/vmm/qemu/served"
 )
 
@@ -31,7 +32,7 @@ type layer struct {
 
 // layers returns the image files of d, starting with its own.
 func (d Disk) layers() []layer {
-	out := []layer{{Image{d.Path, d.Format, d.Backing, d.Device, d.Server, d.File, d.Header}, d.ReadOnly, d.NoFlush, d.QuotaBytes}}
+	out := []layer{{Image{d.Path, d.Format, d.Backing, d.Device, d.Server, d.Shared, d.File, d.Header}, d.ReadOnly, d.NoFlush, d.QuotaBytes}}
 	for b := d.Backing; b != nil; b = b.Backing {
 		out = append(out, layer{*b, true, d.NoFlush, 0})
 	}
@@ -60,7 +61,7 @@ func (c Config) diskArguments() []string {
 		var node map[string]any // of the next lower layer; nil: none
 		for j := len(layers) - 1; j >= 0; j-- {
 			var backing any = node
-			if node != nil && layers[j+1].Server != "" {
+			if node != nil && (layers[j+1].Server != "" || layers[j+1].Shared != nil) {
 				// Unless it is a separate node, QEMU gives it the file name in the header above
 				// (bdrv_open_backing_file in block.c).
 				backing = fmt.Sprintf("backing%d", fd+j)
@@ -68,9 +69,14 @@ func (c Config) diskArguments() []string {
 				args = append(args, "-blockdev", jsonArgument(node))
 			}
 			node = layers[j].blockdev(fd+j, backing)
+			if layers[j].Shared != nil {
+				node["file"] = c.shared(d, layers[j], fd+j).Blockdev()
+			}
 		}
 		for _, l := range layers {
-			if l.Server == "" {
+			if l.Shared != nil {
+				args = append(args, "-add-fd", fmt.Sprintf("fd=%d,set=%d,opaque=%s", fd, fd, outage.Label))
+			} else if l.Server == "" {
 				args = append(args, "-add-fd", fmt.Sprintf("fd=%d,set=%d", fd, fd))
 			}
 			fd++

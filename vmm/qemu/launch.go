@@ -105,7 +105,7 @@ func (c *Config) prepare(ctx context.Context) (probe.Info, error) {
 	if err != nil {
 		return probe.Info{}, err
 	}
-	c.Binary, c.Info = info.Binary, nil
+	c.Binary, c.Info, c.MarksOutages = info.Binary, nil, info.MarksOutages
 	c.Accel, _ = resolveAccel(c.Accel)
 	if c.Accel == KVM {
 		if err := c.Confine.checkKVM(); err != nil {

@@ -266,6 +266,9 @@ func (m *Machine) DiskErrors(ctx context.Context) ([]vmm.DiskError, error) {
 	if err != nil {
 		return nil, fmt.Errorf("query disk errors of guest %s: %w", m.Name(), err)
 	}
+	for i, e := range all {
+		all[i] = m.blameImage(e)
+	}
 	return all, nil
 }
 

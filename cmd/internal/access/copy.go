@@ -129,7 +129,8 @@ func (s *Session) whenPaused(ctx context.Context, c *copier) error {
 		}
 		cluster, _ := s.op.GetCluster(ctx, &api.GetClusterRequest{Name: s.guest.Cluster}) // the next turn asks again
 		for _, g := range cluster.GetGuests() {
-			if g.GetName() == s.guest.Name && g.GetState() == api.GuestState_GUEST_STATE_PAUSED && g.GetReason() != "" {
+			paused := g.GetState() == api.GuestState_GUEST_STATE_PAUSED && g.GetReason() != ""
+			if g.GetName() == s.guest.Name && paused && !g.GetAwaitsImage() { // an outage must not fail a job's staging
 				return fault.WithHint(fault.New(fault.Aborted, "node %s has paused the guest: %s", g.GetNode(), g.GetReason()),
 					"copy again when it runs")
 			}

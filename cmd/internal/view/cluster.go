@@ -168,7 +168,7 @@ func ofGuest(m *api.GuestStatus) Guest {
 }
 
 func guestState(m *api.GuestStatus) string {
-	if m.GetState() == api.GuestState_GUEST_STATE_PAUSED && m.GetMemory().GetWaiting() {
+	if m.GetState() == api.GuestState_GUEST_STATE_PAUSED && (m.GetMemory().GetWaiting() || m.GetAwaitsImage()) {
 		return "waiting"
 	}
 	return word("GUEST_STATE_", m.GetState().String())

@@ -77,7 +77,8 @@ func Mount(backing, point string) (*FS, error) {
 	if f.watcher, err = watch(point); err != nil {
 		return nil, err
 	}
-	f.server, err = fs.Mount(point, rootNode, &fs.Options{MountOptions: fuse.MountOptions{DirectMount: true, FsName: "faultfs"}})
+	options := fuse.MountOptions{DirectMount: true, FsName: "faultfs", AllowOther: true} // QEMU has a user of its own
+	f.server, err = fs.Mount(point, rootNode, &fs.Options{MountOptions: options})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("mount %s: %w", point, err), f.watcher.end())
 	}

@@ -59,8 +59,8 @@ func (r *rack) canFail(ctx context.Context, f Fault) error {
 			return err
 		}
 		if policy == "stop" && (io == "" || (io == Reads) == (key == "rerror")) {
-			return fmt.Errorf("%w: with %s: stop, an error would pause the guest instead of reaching it",
-				vmm.ErrUnsupported, key)
+			return fmt.Errorf("%w: with %s: stop, an error would pause the guest instead of reaching it; "+
+				"give the disk werror: report and rerror: report", vmm.ErrUnsupported, key)
 		}
 	}
 	return r.needDrivers(ctx, io.selects(Flushes) && f.Sample.all())

@@ -48,6 +48,7 @@ func (m *Monitor) readEvents(client *qmp.Client) {
 		for event := range client.Events() {
 			m.noteEvent(event)
 			m.resets.Note(event)
+			m.witness.Note(event)
 		}
 	}()
 }

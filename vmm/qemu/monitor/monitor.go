@@ -17,6 +17,7 @@ import (
 
 	"fermata/vmm"
 	"fermata/vmm/process"
+	"fermata/vmm/qemu/internal/outage"
 	"fermata/vmm/qemu/internal/resets"
 	"fermata/vmm/qmp"
 )
@@ -37,6 +38,8 @@ type Monitor struct {
 	log    string           // immutable; path of the file with QEMU's own messages, empty if unknown
 	alien  bool             // immutable; somebody else may have given the socket's path to another QEMU
 	resets *resets.Tally    // immutable
+
+	witness outage.Witness
 
 	dialling *semaphore.Weighted // weight 1; held to replace client
 
@@ -228,6 +231,9 @@ func (m *Monitor) Version(ctx context.Context) (qmp.Version, error) {
 
 // Resets returns the Tally that gets the events of all connections.
 func (m *Monitor) Resets() *resets.Tally { return m.resets }
+
+// Witness returns the Witness that gets the events of all connections.
+func (m *Monitor) Witness() *outage.Witness { return &m.witness }
 
 // PID returns QEMU's process ID.
 func (m *Monitor) PID() int { return m.proc.PID() }

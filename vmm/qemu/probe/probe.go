@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/vmm/qemu/internal/outage"
 	"fermata/vmm/qemu/monitor"
 	"fermata/vmm/qmp"
 )
@@ -37,6 +38,7 @@ type Info struct {
 	HasXenSave   bool              // has the command xen-save-devices-state
 	HasDgram     bool              // supports -netdev dgram
 	HasSandbox   bool              // supports -sandbox, which requires a build with seccomp
+	MarksOutages bool              // can tell the errors of a base image from the other errors of a disk
 	TCG          Processor         // what guests can have under TCG; empty if the binary lacks it
 
 	file   binaryFile
@@ -204,6 +206,9 @@ func (i *Info) ask(ctx context.Context, mon *qmp.Client) error {
 	slices.Sort(i.MachineTypes)
 	slices.Sort(i.CPUModels)
 	var err error
+	if i.MarksOutages, err = outage.CanMark(ctx, mon); err != nil {
+		return err
+	}
 	i.HasDgram, err = hasDgram(ctx, mon)
 	return err
 }

@@ -32,7 +32,7 @@ type Build struct {
 
 // RHEL refuses the block drivers that are not on the list of Red Hat's build (block_drivers_rw_list in
 // qemu-kvm.spec), as far as Fermata would use them.
-func RHEL() Build { return Build{Lacks: []string{"copy-before-write", "snapshot-access"}} }
+func RHEL() Build { return Build{Lacks: []string{"copy-before-write", "snapshot-access", "quorum"}} }
 
 // Strict lacks what QEMU 11 removes or makes optional, and refuses all commands that the installed
 // version deprecates.
