@@ -70,6 +70,9 @@ type ReadOptions struct {
 	// Progress is called with the number of bytes that are done, zeros included. Calls are
 	// never concurrent, and doneBytes never decreases. The last call has the size.
 	Progress func(doneBytes int64)
+	// DataProgress is like Progress, but leaves out pages of zeros. Unless the image has a guide, ReadImage
+	// first reads its tree to learn the total.
+	DataProgress func(doneBytes, totalBytes int64)
 	// Once says that nobody will read the image again soon. With Config.Direct, most of it is
 	// then read around the page cache.
 	Once bool
@@ -82,12 +85,14 @@ type ReadOptions struct {
 // On error: dst holds parts of the image. ErrCorrupt names the damaged pack or object.
 func (rd *Reader) ReadImage(ctx context.Context, ref Ref, dst io.WriterAt, opt ReadOptions) error {
 	p := progress{size: ref.Size, tell: opt.Progress}
+	data := rd.dataProgress(ctx, ref, opt.DataProgress)
 	fetch := rd.objects.Fetch
 	if opt.Once {
 		fetch = rd.objects.Stream
 	}
 	err := rd.objects.Pages(ctx, ref, func(wants []tree.Want, _, to int64) error {
 		err := fetch(ctx, wants, func(run []byte, batch []tree.Want) error {
+			data.add(int64(len(batch)) * object.PageBytes)
 			return writePages(dst, ref.Size, run, batch, &p)
 		})
 		p.reach(to)
@@ -97,7 +102,20 @@ func (rd *Reader) ReadImage(ctx context.Context, ref Ref, dst io.WriterAt, opt R
 		return fmt.Errorf("read image %s: %w", ref, err)
 	}
 	p.reach(ref.Size)
+	data.reach(data.size)
 	return nil
+}
+
+// dataProgress returns the progress for ReadOptions.DataProgress, which may be nil.
+func (rd *Reader) dataProgress(ctx context.Context, ref Ref, tell func(done, total int64)) *progress {
+	if tell == nil {
+		return &progress{}
+	}
+	total, known := rd.DataBytes(ref)
+	if !known {
+		_ = rd.NonZero(ctx, ref, func(page extent.Extent) { total += page.Len }) // the reading meets the error again
+	}
+	return &progress{size: total, tell: func(done int64) { tell(min(done, total), total) }}
 }
 
 // writePages writes pages. Pages that are adjacent in both run and image go into one write.

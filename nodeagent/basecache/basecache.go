@@ -81,6 +81,8 @@ type Request struct {
 	Link     string                 // path of the link to create, in the directory of a guest
 	Lazy     func(bytes int64) bool // reports whether so much data may be copied later
 	Progress func(doneBytes int64)  // as in repository.ReadOptions
+
+	DataProgress func(doneBytes, totalBytes int64) // likewise
 }
 
 // Provide puts an image into the cache unless it is there, and links to it. If the image is not
@@ -113,7 +115,8 @@ func (c *Cache) Provide(ctx context.Context, r Request) (complete bool, err erro
 		return false, err
 	}
 	defer f.Close()
-	if err := r.Reader.ReadImage(ctx, r.Image, f, repository.ReadOptions{Progress: r.Progress}); err != nil {
+	opt := repository.ReadOptions{Progress: r.Progress, DataProgress: r.DataProgress}
+	if err := r.Reader.ReadImage(ctx, r.Image, f, opt); err != nil {
 		return false, err
 	}
 	return true, lazyfile.Finish(f)

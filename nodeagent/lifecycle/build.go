@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"sync"
 
 	"google.golang.org/protobuf/encoding/protojson"
 
@@ -14,6 +15,7 @@ import (
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/journal"
+	"fermata/nodeagent/storage"
 	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
@@ -41,6 +43,9 @@ type builder struct {
 	copied   bool          // see api.CreateGuestsRequest.NewGeneration
 	limited  bool          // see filler.Job
 	earlier  earlier
+
+	metered sync.Once
+	meter   *storage.Meter // see progress; set by metered
 }
 
 // make creates the guest, paused and with closed ingress, and adds it to the complete guests.

@@ -307,14 +307,17 @@ func (b *builder) readObject(ctx context.Context, obj *api.ImageObject, dst io.W
 		return err
 	}
 	once := obj.Kind != storage.KindBootFile // guests mostly have the same
-	return b.reader.ReadImage(ctx, ref, dst, repository.ReadOptions{Progress: b.progress(obj), Once: once})
+	return b.reader.ReadImage(ctx, ref, dst, repository.ReadOptions{DataProgress: b.progress(), Once: once})
 }
 
-// progress returns a function that reports how many bytes of an object are restored.
-func (b *builder) progress(obj *api.ImageObject) func(int64) {
-	return func(done int64) {
-		b.updates.send(&api.CreateGuestsUpdate{Guest: b.guest.Spec.Name, DoneBytes: uint64(done), TotalBytes: obj.SizeBytes})
-	}
+// progress returns a function that adds how much data of one object is restored to the progress of the guest.
+func (b *builder) progress() func(done, total int64) {
+	b.metered.Do(func() {
+		b.meter = storage.NewMeter(0, func(done, total uint64) {
+			b.updates.send(&api.CreateGuestsUpdate{Guest: b.guest.Spec.Name, DoneBytes: done, TotalBytes: total})
+		})
+	})
+	return b.meter.Unforeseen()
 }
 
 func (b *builder) readBytes(ctx context.Context, obj *api.ImageObject, limit int64) ([]byte, error) {

@@ -111,7 +111,7 @@ func (b *builder) openStored(ctx context.Context, spec *api.DiskSpec) (*qemu.Ima
 	}
 	link := filepath.Join(b.guest.Dir, hostfile.BaseLink(spec.Name))
 	complete, err := b.keeper.Bases.Provide(ctx, basecache.Request{
-		Image: ref, Reader: b.reader, Link: link, Lazy: b.isLazyBase, Progress: b.progress(spec.ImageContent),
+		Image: ref, Reader: b.reader, Link: link, Lazy: b.isLazyBase, DataProgress: b.progress(),
 	})
 	base := &qemu.Image{Path: link, Format: qemu.Raw}
 	if err == nil && !complete {

@@ -45,7 +45,9 @@ func (k *Keeper) checkImages(
 	var total uint64
 	for _, image := range images {
 		for _, o := range image.GetObjects() {
-			total += o.SizeBytes
+			ref, _ := storage.RefOf(o) // checkObject reports the error
+			data, _ := reader.DataBytes(ref)
+			total += uint64(data)
 		}
 	}
 	updates := newReporter(func(u *api.CreateGuestsUpdate) error {
@@ -58,7 +60,7 @@ func (k *Keeper) checkImages(
 	for i, image := range images {
 		g.Go(func() error {
 			for _, o := range image.GetObjects() {
-				nonZero, err := k.checkObject(gctx, reader, o, depths[i], done.Object())
+				nonZero, err := k.checkObject(gctx, reader, o, depths[i], done)
 				if err != nil {
 					return fmt.Errorf("guest %s: %s %s: %w", image.Guest, o.Kind, o.Name, err)
 				}
@@ -72,24 +74,29 @@ func (k *Keeper) checkImages(
 
 // checkObject returns how many bytes a restore of the object writes. It omits pages of zeros.
 func (k *Keeper) checkObject(
-	ctx context.Context, reader *repository.Reader, o *api.ImageObject, d pages.Depth, done func(int64),
+	ctx context.Context, reader *repository.Reader, o *api.ImageObject, d pages.Depth, meter *storage.Meter,
 ) (nonZero int64, err error) {
 	ref, err := storage.RefOf(o)
 	if err != nil {
 		return 0, err
 	}
 	nonZero, known := reader.DataBytes(ref)
+	done := meter.Unforeseen()
+	if known {
+		inTotal := meter.Object()
+		done = func(bytes, _ int64) { inTotal(bytes) }
+	}
 	switch {
 	case d == pages.ChangesOnly, d == pages.AllOnce && k.rewinding.Verified(ref): // the guest has the space already
-		done(ref.Size)
+		done(nonZero, nonZero)
 		return 0, nil
 	case d == pages.DiskTrees && known && (o.Kind == storage.KindMemory || o.Kind == storage.KindBootFile),
 		d == pages.DiskTrees && o.Kind == storage.KindDevices:
-		done(ref.Size)
+		done(nonZero, nonZero)
 		return nonZero, nil
 	case d == pages.AllOnce, d == pages.AllPages:
 		var written counter
-		err := reader.ReadImage(ctx, ref, &written, repository.ReadOptions{Progress: done})
+		err := reader.ReadImage(ctx, ref, &written, repository.ReadOptions{DataProgress: done})
 		if err == nil {
 			k.rewinding.NoteVerified(ref)
 		}
@@ -99,7 +106,7 @@ func (k *Keeper) checkObject(
 	if err := reader.NonZero(ctx, ref, func(page extent.Extent) { nonZero += page.Len }); err != nil {
 		return 0, err
 	}
-	done(ref.Size)
+	done(nonZero, nonZero)
 	return nonZero, reader.CheckBases(ctx, ref)
 }
 

@@ -112,10 +112,10 @@ func (s resumedSession) storeOverlay(
 		size = min(e.End(), info.Size())
 	}
 	report.SizeBytes, report.DataBytes = uint64(header.Size), uint64(data.Bytes())
-	meter.Grow(uint64(size))
+	meter.Grow(uint64(data.Bytes()))
 	source := unchanging{repository.SectionOf(f, 0, size, data)}
 	return s.store(ctx, g, v, capture.Object{Kind: storage.KindDisk, Name: report.Name, Source: source},
-		repository.PutOptions{Progress: meter.Object(), Background: s.paced})
+		repository.PutOptions{Progress: meter.Sparse(size, data.Bytes()), Background: s.paced})
 }
 
 // unchanging is a source that only its first checkpoint has to read.

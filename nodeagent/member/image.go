@@ -70,10 +70,11 @@ func (s resumedSession) storeBase(ctx context.Context, path string, ref reposito
 	if err != nil {
 		return err
 	}
-	meter.Grow(uint64(ref.Size))
+	meter.Grow(uint64(data.Bytes()))
 	note := s.noteBase(ref)
 	img, err := s.pages.Writer.PutImage(ctx, repository.SectionOf(f, 0, ref.Size, data), repository.PutOptions{
-		Progress: meter.Object(), Background: s.paced, Hashed: func(_ object.ID, pages []object.ID) { note(pages) },
+		Progress: meter.Sparse(ref.Size, data.Bytes()), Background: s.paced,
+		Hashed: func(_ object.ID, pages []object.ID) { note(pages) },
 	})
 	if err != nil || img.Ref == ref {
 		return err

@@ -38,11 +38,11 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 	if err := s.each(ctx, "persist", s.open); err != nil {
 		return nil, err
 	}
-	progress(0, s.rawBytes())
+	progress(0, s.dataBytes())
 	if s.gentle() {
 		s.node.Pacer.LetCatchUp(s.urgent)
 	}
-	meter := storage.NewMeter(s.rawBytes(), progress)
+	meter := storage.NewMeter(s.dataBytes(), progress)
 	image := &api.NodeImage{Node: s.node.Host.Node, QemuVersion: s.node.QEMU}
 	// Live captures come first, for all guests at once: if pre-images have filled the budget, a
 	// guest that writes waits until its own memory is stored.
@@ -181,13 +181,13 @@ func (s *session) paced(work func() error) error {
 	return s.node.Pacer.Do(s.urgent, work)
 }
 
-// rawBytes returns how many bytes persist will process.
-func (s resumedSession) rawBytes() uint64 {
+// dataBytes returns how many bytes persist will process.
+func (s resumedSession) dataBytes() uint64 {
 	var n uint64
 	for _, g := range s.guests {
 		for _, v := range g.volumes {
 			for _, o := range v.objects {
-				n += uint64(o.Size())
+				n += uint64(o.Data().Bytes())
 			}
 		}
 	}

@@ -203,7 +203,8 @@ func (s resumedSession) storeVolume(ctx context.Context, g *guestCut, v *volume,
 		defer context.AfterFunc(ctx, func() { _ = v.instant.Close() })()
 	}
 	for _, o := range v.objects {
-		if err := s.store(ctx, g, v, o, repository.PutOptions{Progress: meter.Object(), Background: s.paced}); err != nil {
+		opt := repository.PutOptions{Progress: meter.Sparse(o.Size(), o.Data().Bytes()), Background: s.paced}
+		if err := s.store(ctx, g, v, o, opt); err != nil {
 			return err
 		}
 	}

@@ -52,3 +52,27 @@ func (m *Meter) Object() func(int64) {
 		}
 	}
 }
+
+// Sparse is Object for repository.PutOptions.Progress of an object of which only data bytes are not holes, and count.
+// The first call comes when the holes are done.
+func (m *Meter) Sparse(size, data int64) func(int64) {
+	report := m.Object()
+	var first int64 // bytes left at the first call; the calls are never concurrent
+	return func(done int64) {
+		left := size - done
+		if first = max(first, left); first > data { // there are holes among them
+			left = int64(float64(left) / float64(first) * float64(data))
+		}
+		report(data - left)
+	}
+}
+
+// Unforeseen returns the repository.ReadOptions.DataProgress of an object that is not in the total yet.
+func (m *Meter) Unforeseen() func(done, total int64) {
+	report := m.Object()
+	var grown sync.Once
+	return func(done, total int64) {
+		grown.Do(func() { m.Grow(uint64(total)) })
+		report(done)
+	}
+}

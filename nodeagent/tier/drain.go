@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"fermata/imageio/manifest"
+	"fermata/imageio/object"
 	"fermata/imageio/repository"
 	"fermata/imageio/tree"
 	"fermata/nodeagent/storage"
@@ -136,11 +137,17 @@ func (d *drain) open(ctx context.Context, e manifest.Round, base uint64, image *
 func (d *drain) store(
 	ctx context.Context, image *api.NodeImage, meter *storage.Meter, pace func(func() error) error,
 ) error {
-	objects := map[Object]*api.ImageObject{}
+	objects, data := map[Object]*api.ImageObject{}, map[Object]int64{}
 	for _, g := range image.GetGuests() {
 		for _, o := range g.GetObjects() {
-			objects[Object{g.GetGuest(), o.GetKind(), o.GetName()}] = o
-			meter.Grow(o.GetSizeBytes())
+			key := Object{g.GetGuest(), o.GetKind(), o.GetName()}
+			ref, err := storage.RefOf(o)
+			if err != nil {
+				return err
+			}
+			d.reader.Follow(ref, o.GetGuide())
+			objects[key], data[key] = o, dataBytes(ctx, d.reader, ref)
+			meter.Grow(uint64(data[key]))
 		}
 	}
 	for key, o := range objects {
@@ -148,8 +155,7 @@ func (d *drain) store(
 		if err != nil {
 			return err
 		}
-		d.reader.Follow(ref, o.GetGuide())
-		opt := repository.PutOptions{Progress: meter.Object(), Background: pace}
+		opt := repository.PutOptions{Progress: meter.Sparse(ref.Size, data[key]), Background: pace}
 		if known := d.known.Images[key]; known != nil && known.Complete() {
 			opt.Base = known
 		} else {
@@ -183,4 +189,19 @@ func (d *drain) find(ctx context.Context, key Object) *repository.Partial {
 	}
 	partial, _ := d.repo.Find(ctx, o.Ref()) // without it, all leaves are read
 	return partial
+}
+
+// dataBytes returns the size of an image without its holes. Without a guide, that is a little too much.
+func dataBytes(ctx context.Context, reader *repository.Reader, ref repository.Ref) int64 {
+	bytes, known := reader.DataBytes(ref)
+	if known {
+		return bytes
+	}
+	leaves, _ := reader.Leaves(ctx, ref) // PutStored meets the error again
+	for _, leaf := range leaves {
+		if !leaf.IsZero() {
+			bytes += object.LeafBytes
+		}
+	}
+	return min(bytes, ref.Size)
 }

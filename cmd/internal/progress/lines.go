@@ -3,7 +3,6 @@ package progress
 import (
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -123,8 +122,10 @@ func (l *lines) Done() {
 		return
 	}
 	var total uint64
-	for _, at := range slices.Sorted(slices.Values(l.order)) {
-		total += l.moving[at].total
+	steps := map[string]uint64{} // a later step handles the same data again
+	for _, m := range l.moving {
+		steps[m.step] += m.total
+		total = max(total, steps[m.step])
 	}
 	if total > 0 {
 		fmt.Fprintf(l.w, "%s: done, %s\n", time.Since(l.begun).Round(time.Second), render.Bytes(total))

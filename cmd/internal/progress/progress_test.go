@@ -100,6 +100,7 @@ func TestLines_NumbersWithoutATerminal(t *testing.T) {
 	l.Event(&api.Event{Step: "persist", Node: "n1", DoneBytes: 1 << 20, TotalBytes: 4 << 20})
 	l.Event(&api.Event{Step: "persist", Node: "n2", DoneBytes: 0, TotalBytes: 1 << 20})
 	await(": persist n1: 1 MiB of 4 MiB (25 %), persist n2: 0 B of 1 MiB (0 %)\n")
+	l.Event(&api.Event{Step: "verify", DoneBytes: 3 << 20, TotalBytes: 3 << 20})
 	l.Done()
 	await(": done, 5 MiB\n")
 }
