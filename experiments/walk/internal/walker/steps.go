@@ -117,6 +117,7 @@ var steps = []step{
 	{"mds-freeze", plan.Fault, 5, ofCeph, nil, onStorage(outage((*act).freezeServer).hold)},
 	{"mds-kill", plan.Fault, 4, ofCeph, nil, onStorage(outage((*act).killServer).hold)},
 	{"evict", plan.Fault, 6, ofCeph, nil, onStorage(outage((*act).evictAny).hold)},
+	{"base-outage", plan.Fault, 3, lasts | onLazy, nil, (*act).evictBases},
 	{"etcd-restore", plan.Solo, 1, 0, nil, (*act).restoreEtcd},
 }
 
