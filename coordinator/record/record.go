@@ -284,7 +284,7 @@ func Image(g manifest.Guest) *api.GuestImage {
 	for _, o := range g.Objects {
 		image.Objects = append(image.Objects, &api.ImageObject{
 			Kind: string(o.Kind), Name: o.Name, Id: slices.Clone(o.ID[:]), SizeBytes: o.SizeBytes, Count: o.Count,
-			Guide: o.Guide,
+			Guide: o.GuideHere(),
 		})
 	}
 	for _, r := range g.ExcludedMemory {

@@ -7,6 +7,7 @@
 package manifest
 
 import (
+	"cmp"
 	"encoding/json"
 
 	"fermata/imageio/object"
@@ -86,7 +87,13 @@ type Object struct {
 
 	// Guide says which of the manifest's packs hold which part of the image; see tree.Guide. It may be empty or wrong.
 	Guide string `json:"guide,omitempty"`
+	// CopyGuide replaces Guide in a copy of a checkpoint, which has other packs. Guide stays, because earlier releases
+	// compare it to recognise a checkpoint that they have copied.
+	CopyGuide string `json:"copy_guide,omitempty"`
 }
+
+// GuideHere returns the guide to the packs of the manifest that has the image.
+func (o Object) GuideHere() string { return cmp.Or(o.CopyGuide, o.Guide) }
 
 // Ref returns the reference to the image.
 func (o Object) Ref() object.Ref { return object.Ref{ID: o.ID, Size: int64(o.SizeBytes)} }

@@ -93,7 +93,7 @@ func (r *Repository) ExpectPrevious(e manifest.Round, node string) error {
 // GuidesOf returns the guides of all images of a guest, for tree.PackList.
 func GuidesOf(g manifest.Guest) (guides []string) {
 	for _, o := range g.Objects {
-		guides = append(guides, o.Guide)
+		guides = append(guides, o.GuideHere())
 	}
 	return guides
 }

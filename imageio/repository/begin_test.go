@@ -15,10 +15,13 @@ import (
 	"testing"
 	"time"
 
+	"fermata/imageio/compact"
 	"fermata/imageio/manifest"
 	"fermata/imageio/object"
+	"fermata/imageio/pack"
 	"fermata/imageio/prune"
 	"fermata/imageio/repository"
+	"fermata/imageio/transfer"
 	"fermata/imageio/tree"
 	"fermata/imageio/vfs"
 	"fermata/imageio/vfs/crashfs"
@@ -303,4 +306,43 @@ func TestNewPartReader_FindsACopyOfAnotherNode(t *testing.T) {
 			t.Errorf("with %q: %d bytes, %v", checkpoint, len(got), err)
 		}
 	}
+}
+
+func TestCopy_HasGuidesToItsOwnPacks(t *testing.T) {
+	cfg := smallConfig(newCrashFS(t, 1))
+	from, to := mustCreate(t, cfg), mustCreate(t, smallConfig(newCrashFS(t, 2)))
+	agents := []agent{newAgent(t, cfg, "n1"), newAgent(t, cfg, "n2")}
+	together(t, 1, agents, noise(1, 20*object.PageBytes+5), noise(2, 20*object.PageBytes))
+	for range 2 {
+		_, err := transfer.Copy(t.Context(), from, to, "web", 1, quiet)
+		succeed(t, err)
+	}
+	m, err := to.Manifest(t.Context(), "web", 1)
+	succeed(t, err)
+	o, own := m.Guests[0].Objects[0], tree.ListOf(m.Packs).Holding(repository.GuidesOf(m.Guests[0]))
+	rd, err := to.NewGuidedReader(own)
+	succeed(t, err)
+	rd.Follow(o.Ref(), o.GuideHere())
+	_, err = rd.ReadBytes(t.Context(), o.Ref(), o.Ref().Size)
+	if data, _ := rd.DataBytes(o.Ref()); err != nil || len(own) == len(m.Packs) || rd.KnowsAll() || data != o.Ref().Size {
+		t.Errorf("%d of %d packs with %d bytes: %v", len(own), len(m.Packs), data, err)
+	}
+}
+
+// A checkpoint relies on a page in the new pack of a round in flight. Only a repair would choose that pack.
+func TestReplace_LeavesThePackOfARoundInFlight(t *testing.T) {
+	ctx, cfg := t.Context(), bigPacks(newCrashFS(t, 1))
+	r := mustCreate(t, cfg)
+	written, err := write(ctx, r, 2, guestImages(1))
+	succeed(t, err)
+	mustCheckpoint(t, r, 1, map[string][]byte{"a": guestImages(1)["a"]})
+	view, err := r.Look(ctx, nil, nil)
+	succeed(t, err)
+	c, err := compact.New(r, view)
+	succeed(t, err)
+	succeed(t, c.Replace(ctx, packIDs(t, written), func([]pack.ID) (compact.Pack, error) {
+		return c.Write(manifest.Round{Cluster: "web", Epoch: 1}, func(*compact.Output) error { return nil })
+	}))
+	succeed(t, r.CommitChecking(ctx, written, nil))
+	wantRestore(t, r, 2, guestImages(1))
 }

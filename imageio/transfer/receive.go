@@ -111,6 +111,9 @@ func (d destination) commit(ctx context.Context, w *repository.Writer, m *manife
 		err = rd.Complete(ctx, m)
 	}
 	if err == nil {
+		err = guide(ctx, rd, m)
+	}
+	if err == nil {
 		err = d.r.Commit(ctx, m)
 	}
 	if err != nil {
@@ -183,9 +186,9 @@ func sameCheckpoint(rec catalog.Record, m *manifest.Manifest) bool {
 	if rec.Outcome != catalog.OutcomeCommitted {
 		return false
 	}
-	there := *rec.Manifest
+	there := withoutOwnGuides(rec.Manifest)
 	there.Packs = m.Packs
-	a, errA := manifest.Encode(&there)
-	b, errB := manifest.Encode(m)
+	a, errA := manifest.Encode(there)
+	b, errB := manifest.Encode(withoutOwnGuides(m))
 	return errA == nil && errB == nil && bytes.Equal(a, b)
 }
