@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"fermata/imageio/baseimage"
 	"fermata/imageio/object"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/hostfile"
@@ -47,6 +48,9 @@ func (s resumedSession) includeBases(ctx context.Context, g *guestCut, image *ap
 			continue
 		}
 		where, err := s.pages.Writer.Include(ctx, ref, s.storedBases[ref].where, s.noteBase(ref))
+		if errors.Is(err, repository.ErrBaseGone) && s.loadEqualImages(ctx, ref) {
+			where, err = s.pages.Writer.Include(ctx, ref, repository.Included{}, s.noteBase(ref))
+		}
 		if errors.Is(err, repository.ErrBaseGone) {
 			s.node.Host.Log.Warn("storing a base image again from the node's copy", "cluster", g.Cluster, "image", d.Image, "reason", err)
 			err = s.storeBase(ctx, filepath.Join(g.Dir, hostfile.BaseLink(d.Name)), ref, meter)
@@ -57,6 +61,22 @@ func (s resumedSession) includeBases(ctx context.Context, g *guestCut, image *ap
 		s.storedBases[ref] = storedBase{where, s.epoch}
 	}
 	return nil
+}
+
+// loadEqualImages adds the packs of the repository's base images with some content to the index, whatever their names.
+// It reports whether there are any.
+func (s resumedSession) loadEqualImages(ctx context.Context, ref repository.Ref) (found bool) {
+	repo, err := s.node.Storage.Within(ctx)
+	if err != nil {
+		return false
+	}
+	names, _ := repo.ImageNames() // without them, the node's copy has to do
+	for _, name := range names {
+		if img, err := baseimage.Find(ctx, repo, name); err == nil && img.Ref == ref {
+			found = repo.Load(ctx, img.Manifest.Packs) == nil || found
+		}
+	}
+	return found
 }
 
 // storeBase stores the parts of a base image that the repository has lost. path is the node's copy.
