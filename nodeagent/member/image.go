@@ -63,9 +63,30 @@ func (s resumedSession) includeBases(ctx context.Context, g *guestCut, image *ap
 	return nil
 }
 
+// findBases makes sure that the index knows the guests' base images before their memory is stored, which has pages of
+// them. It lacks them if an earlier agent has started the guests.
+func (s *session) findBases(ctx context.Context) {
+	asked := map[repository.Ref]bool{}
+	for _, g := range s.guests {
+		for _, d := range g.Spec.Disks {
+			if d.ImageContent == nil {
+				continue
+			}
+			ref, err := storage.RefOf(d.ImageContent)
+			if _, included := s.storedBases[ref]; err != nil || included || asked[ref] {
+				continue
+			}
+			asked[ref] = true
+			if has, err := s.pages.Writer.Has(ctx, ref.ID); err == nil && !has {
+				s.loadEqualImages(ctx, ref)
+			}
+		}
+	}
+}
+
 // loadEqualImages adds the packs of the repository's base images with some content to the index, whatever their names.
 // It reports whether there are any.
-func (s resumedSession) loadEqualImages(ctx context.Context, ref repository.Ref) (found bool) {
+func (s *session) loadEqualImages(ctx context.Context, ref repository.Ref) (found bool) {
 	repo, err := s.node.Storage.Within(ctx)
 	if err != nil {
 		return false

@@ -80,6 +80,7 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	}
 	if !a.Options.IsTransient() {
 		r.node.warnOfFullIndex(repo)
+		s.findBases(ctx)
 		w.chooseReferences(ctx, s, repo)
 	}
 	err = s.each(ctx, "find disks", func(ctx context.Context, g *guestCut) (err error) {
