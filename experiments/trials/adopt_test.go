@@ -193,10 +193,10 @@ type report struct {
 	} `json:"guests"`
 }
 
-// TestAdoption_OfQEMUsThatSomebodyElseStarted adopts two guests, checkpoints them, kills
+// TestLong_Adoption_OfQEMUsThatSomebodyElseStarted adopts two guests, checkpoints them, kills
 // their agents and releases the guests. Then it adopts and checkpoints them again, kills
-// them, and restores them in two new QEMUs.
-func TestAdoption_OfQEMUsThatSomebodyElseStarted(t *testing.T) {
+// them, and restores them in two new QEMUs. It takes about 1 minute.
+func TestLong_Adoption_OfQEMUsThatSomebodyElseStarted(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.UFFD)
 	r := newRig(t, 2)
 	r.start()

@@ -137,8 +137,9 @@ func TestContainer_IsAnOrdinaryGuest(t *testing.T) {
 	})
 }
 
-// TestContainer_FirstCampaignOfTheManual also rebuilds the image, to which the results belong.
-func TestContainer_FirstCampaignOfTheManual(t *testing.T) {
+// TestLong_Container_FirstCampaignOfTheManual also rebuilds the image, to which the results belong.
+// It takes about 1 minute.
+func TestLong_Container_FirstCampaignOfTheManual(t *testing.T) {
 	r := newContainerRig(t, 1)
 	page, err := os.ReadFile("../../docs/tutorial-campaign.md")
 	r.check(err)

@@ -103,7 +103,8 @@ func (j containerJobs) pauseAt(line string, args []string, patterns ...string) {
 	end(paused, patterns...)
 }
 
-func TestContainer_JobKeepsItsImage(t *testing.T) {
+// It takes about 1 minute.
+func TestLong_Container_JobKeepsItsImage(t *testing.T) {
 	j := newContainerJobs(t)
 	image := j.writeImage("old")
 	const script = `echo "begun in $PWD with $1 and $(pidof sleep)"
@@ -153,8 +154,9 @@ func TestContainer_JobEndsWithItsEntryPoint(t *testing.T) {
 	j.want(0, "^mended$", args...)
 }
 
-// TestContainer_JobRunsTheImagesProgram has a SIF without a shell, whose program has the name of one of BusyBox's.
-func TestContainer_JobRunsTheImagesProgram(t *testing.T) {
+// TestLong_Container_JobRunsTheImagesProgram has a SIF without a shell, whose program has the name of one of BusyBox's.
+// It takes about 1 minute.
+func TestLong_Container_JobRunsTheImagesProgram(t *testing.T) {
 	mustrun.Need(t, mustrun.Containers)
 	j := newContainerJobs(t)
 	image := filepath.Join(j.Dir, "image.sif")

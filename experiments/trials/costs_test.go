@@ -34,9 +34,9 @@ type costRig struct {
 	pauses  int // so far
 }
 
-// TestCosts checks what starts read and checkpoints store, and that reports and metrics agree with that. The
-// measurements rely on it.
-func TestCosts(t *testing.T) {
+// TestLong_Costs checks what starts read and checkpoints store, and that reports and metrics agree with that. The
+// measurements rely on it. It takes about 1 minute.
+func TestLong_Costs(t *testing.T) {
 	mustrun.Need(t, mustrun.UFFD, mustrun.FUSE, mustrun.GuestImage, mustrun.Prometheus)
 	storage, dir := faultfs.Temp(t)
 	r := &costRig{rig: newRig(t, 1, "--repository", dir, "--metrics"), storage: storage}

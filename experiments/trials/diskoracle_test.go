@@ -17,12 +17,12 @@ import (
 
 var diskCuts = flag.Int("disk-cuts", 2, "number of cuts in TestDiskOracle; the full proof has 200")
 
-// TestDiskOracle takes checkpoints at random times while a guest writes, zeroes and discards records on
+// TestLong_DiskOracle takes checkpoints at random times while a guest writes, zeroes and discards records on
 // ext4, on xfs and on a bare disk. Each must equal a copy that was made during its pause. After a
 // restart, the records must be those that the guest remembers, and all file systems must be clean.
 //
-// It has no seed, because the timing of the guest decides what a cut contains.
-func TestDiskOracle(t *testing.T) {
+// It has no seed, because the timing of the guest decides what a cut contains. It takes about 1 minute.
+func TestLong_DiskOracle(t *testing.T) {
 	lab := newRig(t, 1)
 	r := newScribeRig(lab, filepath.Join(lab.Dir, "repository"))
 	r.addBased("ext4", 24, "mkfs.ext4", "-q", "-b", "4096", "-E", "nodiscard")

@@ -36,10 +36,10 @@ func (r *rig) secretWords(checkpointID string) map[string]int {
 // registers or on the kernel's stack, while the program reads them.
 const registers = 16
 
-// TestExcludedMemory_IsInNoCheckpoint runs two guests that hold the same secret. The first
+// TestLong_ExcludedMemory_IsInNoCheckpoint runs two guests that hold the same secret. The first
 // excludes it from checkpoints with fermata-guest. The second does not, and so shows that the
-// search finds the secret.
-func TestExcludedMemory_IsInNoCheckpoint(t *testing.T) {
+// search finds the secret. It takes about 1 minute.
+func TestLong_ExcludedMemory_IsInNoCheckpoint(t *testing.T) {
 	r := newTierRig(t, 2, 512)
 	r.app.Work = guests.RunSecret
 	r.app.Secret = guests.Secret{Pages: 8, Told: true}

@@ -24,9 +24,10 @@ const hooked = `  guest_agent: true
     timeout: 30s
 `
 
-// TestHooks_NeverLeaveAGuestFrozen uses the real guest agent. Hooks must be undone after a checkpoint, after
+// TestLong_Hooks_NeverLeaveAGuestFrozen uses the real guest agent. Hooks must be undone after a checkpoint, after
 // their own failure, after the agent's death, in a guest that was restored, and with final checkpoints.
-func TestHooks_NeverLeaveAGuestFrozen(t *testing.T) {
+// It takes about 1 minute.
+func TestLong_Hooks_NeverLeaveAGuestFrozen(t *testing.T) {
 	r := newRig(t, 1)
 	r.app.Count = 1
 	base, exported := filepath.Join(t.TempDir(), "base.raw"), filepath.Join(t.TempDir(), "exported.raw")

@@ -193,9 +193,9 @@ func TestLong_Live_AgentHangs(t *testing.T) {
 
 var rewrite = flag.Int("rewrite", 256, "MiB that the guest of TestLive_MemoryCap rewrites; the full proof has 1024")
 
-// TestLive_MemoryCap captures a guest that constantly rewrites most of its memory, while the agent
-// may buffer only 32 MiB.
-func TestLive_MemoryCap(t *testing.T) {
+// TestLong_Live_MemoryCap captures a guest that constantly rewrites most of its memory, while the agent
+// may buffer only 32 MiB. It takes about 1 minute.
+func TestLong_Live_MemoryCap(t *testing.T) {
 	r := newLiveRig(t, guests.Writer{MiB: *rewrite}, "--node-capture", "32")
 	r.app.Count = 1
 	r.imageFiles = guests.ImageFiles

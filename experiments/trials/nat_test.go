@@ -105,7 +105,8 @@ func (r natRig) hostNetwork() string {
 	return strings.ReplaceAll(string(out), "linkdown ", "") // the kernel takes a moment to notice a new cable
 }
 
-func TestLab_NAT(t *testing.T) {
+// It takes about 1 minute.
+func TestLong_Lab_NAT(t *testing.T) {
 	r := newNATRig(t)
 	before := r.hostNetwork()
 	r.check(quick.Build(t.Context(), mustrun.GuestDir(t), r.Dir, quick.Image{Name: "plain"}))

@@ -19,11 +19,11 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-// TestCluster_OfUnlikeGuests checkpoints a cluster of two different guests, and rolls it back with
+// TestLong_Cluster_OfUnlikeGuests checkpoints a cluster of two different guests, and rolls it back with
 // the guests on each other's node. One guest has one vCPU and 128 MiB of memory, the other has two
 // vCPUs and 1 GiB. Both have a disk and network cards on two networks. The canary uses the second
-// card.
-func TestCluster_OfUnlikeGuests(t *testing.T) {
+// card. It takes about 1 minute.
+func TestLong_Cluster_OfUnlikeGuests(t *testing.T) {
 	r := newRig(t, 2)
 	r.app.Work = guests.RunCanary
 	r.app.Canary = guests.Canary{Rate: 200, SizeBytes: 300, SecondNIC: true, Length: time.Hour}
@@ -103,10 +103,10 @@ func (r *rig) unreadable(words ...string) {
 	}
 }
 
-// TestCoordinator_OnRealEtcd runs the lab with Debian's etcd server in place of the embedded one,
+// TestLong_Coordinator_OnRealEtcd runs the lab with Debian's etcd server in place of the embedded one,
 // and with an encrypted repository. Then it kills all processes, etcd included, and deletes etcd's
-// data. The cluster must restart from the repository alone.
-func TestCoordinator_OnRealEtcd(t *testing.T) {
+// data. The cluster must restart from the repository alone. It takes about 1 minute.
+func TestLong_Coordinator_OnRealEtcd(t *testing.T) {
 	mustrun.Need(t, mustrun.Etcd)
 	r := newRig(t, 2, "--etcd", "http://127.0.0.1:2379", "--encrypt")
 	data, pidFile := filepath.Join(r.Dir, "real-etcd"), filepath.Join(r.Dir, "real-etcd.pid")

@@ -35,8 +35,8 @@ func (r *rig) haltedSpec(guests, policies string) string {
   policies: {pause_budget: 1m, skew_budget: 1m, %s}}`, guests, r.writeForAll("boot.raw", disk), policies))
 }
 
-// TestTier_Policies has one guest, so that its node's partner is a spare one.
-func TestTier_Policies(t *testing.T) {
+// TestLong_Tier_Policies has one guest, so that its node's partner is a spare one. It takes about 1 minute.
+func TestLong_Tier_Policies(t *testing.T) {
 	r := newTierRig(t, 3, smallTierMiB, "--lease", fenceLease.String())
 	r.app.Count = 1
 	r.start()

@@ -77,9 +77,9 @@ func (r *rig) tierContents(node string) (all []byte) {
 	return all
 }
 
-// TestTier_IsPlainWithoutAKey shows that the search of TestTier_Storage can find pages. It then stops the cluster,
-// which must move them to the repository.
-func TestTier_IsPlainWithoutAKey(t *testing.T) {
+// TestLong_Tier_IsPlainWithoutAKey shows that the search of TestTier_Storage can find pages. It then stops the cluster,
+// which must move them to the repository. It takes about 1 minute.
+func TestLong_Tier_IsPlainWithoutAKey(t *testing.T) {
 	r := newTierRig(t, 2, smallTierMiB)
 	r.bringWithDisk()
 	if found := r.plainSamples(); found != 4 {
@@ -91,8 +91,9 @@ func TestTier_IsPlainWithoutAKey(t *testing.T) {
 	r.must(nil, "checkpoints", "verify", newest)
 }
 
-// TestTier_Storage has a guest with a disk, small tiers, and an encrypted repository that can hang.
-func TestTier_Storage(t *testing.T) {
+// TestLong_Tier_Storage has a guest with a disk, small tiers, and an encrypted repository that can hang.
+// It takes about 1 minute.
+func TestLong_Tier_Storage(t *testing.T) {
 	mustrun.Need(t, mustrun.FUSE)
 	repository, err := labrun.NewFaultyRepository(t.TempDir())
 	if err != nil {

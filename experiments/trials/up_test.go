@@ -9,7 +9,8 @@ import (
 	"fermata/protocol/fault"
 )
 
-func TestUp_NamesWhatIsWrongWithAnImage(t *testing.T) {
+// It takes about 1 minute.
+func TestLong_Up_NamesWhatIsWrongWithAnImage(t *testing.T) {
 	r := newRig(t, 1)
 	r.start()
 	up := func(cluster, image string, more ...string) []string {

@@ -28,7 +28,8 @@ type visit struct {
 	home string // address of the overview
 }
 
-func TestWeb_InABrowser(t *testing.T) {
+// It takes about 1 minute.
+func TestLong_Web_InABrowser(t *testing.T) {
 	v := &visit{rig: newRig(t, 2), page: browser.Start(t)}
 	v.start()
 	link := browser.AwaitLog(t, filepath.Join(v.Dir, "lab.log"), `web page is at (\S+) `)
