@@ -22,7 +22,7 @@ const (
 
 	// longestGuess is the longest time between two attempts that are unlikely to help. Each lets some milliseconds of
 	// the guest's time pass, or leaves a descriptor in QEMU, so an outage of days must not see many.
-	longestGuess = time.Hour
+	longestGuess = 15 * time.Minute
 
 	// replaceBudget bounds the time in which QEMU takes new files. It examines them in its main loop.
 	replaceBudget = 10 * time.Second
@@ -158,8 +158,8 @@ func (h *Host) revive(ctx context.Context, c *Cluster, g *Guest, m imageReader, 
 	}
 }
 
-// reopen gives QEMU new descriptors for the base images of a disk. If the ones that it has just got did not help, others
-// of the same mounts are only a guess.
+// reopen gives QEMU new descriptors for the base images of a disk. If the ones that it has just got did not help,
+// others of the same mounts are only a guess.
 func (h *Host) reopen(ctx context.Context, g *Guest, m imageReader, o *outage, disk string, guess func() bool) error {
 	before := o.mounts[disk]
 	delete(o.mounts, disk)
