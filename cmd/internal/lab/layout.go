@@ -101,8 +101,10 @@ func (l layout) lock() (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("lock lab: %w", err)
 	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
 		return nil, errors.Join(fmt.Errorf("lab %s is in use by another process: %w", l.dir, err), f.Close())
+	} else if err != nil { // etcd needs locks, too
+		return nil, errors.Join(fmt.Errorf("lock lab %s: %w; use a directory on a local disk", l.dir, err), f.Close())
 	}
 	return f, nil
 }
