@@ -37,9 +37,9 @@ func (fs *FS) SetQuota(bytes int64) error {
 	return os.NewSyscallError("set the quota", err)
 }
 
-// Used returns the bytes of all files in the export.
-func (fs *FS) Used() (bytes int64, err error) {
-	err = filepath.Walk(fs.exportPath(), func(_ string, info os.FileInfo, err error) error {
+// Used returns the bytes of all files below a directory of the export, such as ".".
+func (fs *FS) Used(dir string) (bytes int64, err error) {
+	err = filepath.Walk(filepath.Join(fs.exportPath(), dir), func(_ string, info os.FileInfo, err error) error {
 		if errors.Is(err, os.ErrNotExist) { // it has gone meanwhile
 			return nil
 		}

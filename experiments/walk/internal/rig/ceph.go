@@ -26,7 +26,7 @@ func (r *Rig) mountCeph(ctx context.Context) (err error) {
 
 // fillCeph sets a quota that leaves so many bytes.
 func (r *Rig) fillCeph(free int64) (Undo, error) {
-	used, err := r.Ceph.Used()
+	used, err := r.Ceph.Used(".")
 	if err != nil {
 		return nil, err
 	}

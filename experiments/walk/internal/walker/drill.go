@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"fermata/experiments/walk/internal/guest"
@@ -116,27 +117,31 @@ func (o outage) outlast(a *act) error {
 	return a.inTurn(through(a.takePlain), through(a.swap), through(a.pruneToOne), a.swap)
 }
 
-// mustFail runs a command once, and wants it to end with this exit status.
-func (a *act) mustFail(line string, status int) (took time.Duration, _ error) {
+// mustFail runs a command once, and wants it to end with one of these exit statuses.
+func (a *act) mustFail(line string, statuses ...int) (took time.Duration, _ error) {
 	rep, err := a.callOnce(command{line: line})
-	if r, refused := errors.AsType[*refusal](err); refused && r.status == status {
+	if r, refused := errors.AsType[*refusal](err); refused && slices.Contains(statuses, r.status) {
 		return rep.span.To.Sub(rep.span.From), nil
 	} else if refused || err == nil {
-		return 0, model.FailedStep.Found("fermata %s must end with the exit status %d, but: %v", line, status, err)
+		return 0, model.FailedStep.Found("fermata %s must end with an exit status of %v, but: %v", line, statuses, err)
 	}
 	return 0, err
 }
 
-// loseClient evicts a node, and then the head. Checkpoints must fail without a long wait, until the host has a new mount.
+// loseClient evicts the head, and then a node. Checkpoints must fail promptly, until the host has a new mount.
 func (a *act) loseClient() error {
 	for _, h := range a.rig.Hosts()[:2] {
+		statuses := []int{statusUnavailable}
+		if h != a.rig.Head { // a round may have begun
+			statuses = append(statuses, statusAborted)
+		}
 		err := a.inTurn(func() error {
 			remount, err := a.evict(h)
 			if err != nil {
 				return err
 			}
 			for range 2 { // for the second, the coordinator may have heard of it
-				took, err := a.mustFail("checkpoint "+a.cluster, statusUnavailable)
+				took, err := a.mustFail("checkpoint "+a.cluster, statuses...)
 				if err != nil {
 					return err
 				}
@@ -159,7 +164,7 @@ func (a *act) loseClient() error {
 func (a *act) exceedQuota() error {
 	ceph := a.rig.Ceph
 	halve := func() error {
-		used, err := ceph.Used()
+		used, err := ceph.Used(".")
 		if err := cmp.Or(err, ceph.SetQuota(used/2)); err != nil {
 			return err
 		}
@@ -171,19 +176,22 @@ func (a *act) exceedQuota() error {
 	}
 	frees := func(what string, part func() error) func() error {
 		return func() error {
-			before, err := ceph.Used()
+			before, err := ceph.Used("packs") // without the reserve
 			if err := cmp.Or(err, part()); err != nil {
 				return err
 			}
-			after, err := ceph.Used()
-			if a.log("  %d bytes were used, and %d are", before, after); err == nil && before-after < 1<<20 {
-				return model.FailedStep.Found("over the quota, %s has freed only %d bytes", what, before-after)
+			after, err := ceph.Used("packs")
+			if a.log("  the packs had %d bytes, and have %d", before, after); err == nil && after >= before {
+				return model.FailedStep.Found("over the quota, %s has freed no pack", what)
 			}
 			return err
 		}
 	}
 	deleteNewest := func() error { return a.delete(a.stable()[len(a.stable())-1].ID) }
-	return a.inTurn(a.pruneToOne, a.takePlain, a.takePlain, a.takePlain, a.takePlain, halve,
+	// Compaction needs room. So the prune gets checkpoints on which none builds, and whose packs can go whole.
+	// It takes several, because guests that are rolled back write some of the same pages again.
+	backToFirst := func() error { return a.restore("rollback", a.stable()[0].ID, "--eager") }
+	return a.inTurn(a.takePlain, a.takePlain, a.takePlain, backToFirst, a.takePlain, a.takePlain, halve,
 		frees("checkpoints delete", deleteNewest), frees("repo prune", a.pruneToOne), a.swap,
 		func() error { return ceph.SetQuota(0) }, a.takePlain, a.swap)
 }
