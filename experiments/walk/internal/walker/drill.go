@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"fermata/experiments/walk/internal/guest"
 	"fermata/experiments/walk/internal/model"
+	"fermata/experiments/walk/internal/rig"
 	"fermata/protocol/wait"
 )
 
@@ -93,28 +95,69 @@ func (a *act) countRequests() error {
 	return a.inTurn(a.takePlain, a.takePlain, counted(CheckpointRequests, a.takePlain), counted(RestartRequests, a.swap))
 }
 
-// outlast lets a checkpoint, a restart and a prune wait for the metadata server. Each must then succeed.
+// outlast lets checkpoints, a restart and a prune wait for the metadata server. Each must then succeed.
 func (o outage) outlast(a *act) error {
-	// It is longer than a lease, and shorter than the 15 s after which the monitor gives up on a server.
-	const length = 8 * time.Second
 	through := func(part func() error) func() error {
 		return func() error {
 			undo, err := o(a)
 			if err != nil {
 				return err
 			}
-			done := make(chan error, 1)
-			go func() { done <- part() }()
-			err = wait.For(a.ctx, length)
-			early := len(done) > 0
-			a.log("  the fault ends")
-			if err := cmp.Or(err, undo(), <-done); err != nil || !early {
-				return err
-			}
-			return errors.New("the command has not needed the metadata server")
+			return a.keepWaiting(inBackground(part), undo)
 		}
 	}
-	return a.inTurn(through(a.takePlain), through(a.swap), through(a.pruneToOne), a.swap)
+	midPack := func() error {
+		for range maxRepeats { // a busy machine may let the moment pass
+			done := inBackground(a.takePlain)
+			over := func() (bool, error) { return len(done) > 0 || a.writesPack(), nil }
+			if err := wait.Until(a.ctx, time.Millisecond, over); err != nil {
+				return errors.Join(err, <-done)
+			}
+			if len(done) > 0 {
+				if err := <-done; err != nil {
+					return err
+				}
+				continue
+			}
+			undo, err := o(a)
+			if err != nil {
+				return errors.Join(err, <-done)
+			}
+			if err := a.keepWaiting(done, undo); !errors.Is(err, errNotHit) {
+				return err
+			}
+		}
+		return errNotHit
+	}
+	return a.inTurn(through(a.takePlain), through(a.swap), midPack, through(a.pruneToOne), a.swap)
+}
+
+var errNotHit = errors.New("the command has not needed the metadata server")
+
+func inBackground(part func() error) <-chan error {
+	done := make(chan error, 1)
+	go func() { done <- part() }()
+	return done
+}
+
+// keepWaiting ends an outage after a while, and returns the result of the command that has waited.
+func (a *act) keepWaiting(done <-chan error, undo rig.Undo) error {
+	// It is longer than a lease, and shorter than the 15 s after which the monitor gives up on a server.
+	const length = 8 * time.Second
+	err := wait.For(a.ctx, length)
+	early := len(done) > 0
+	a.log("  the fault ends")
+	if err := cmp.Or(err, undo(), <-done); err != nil || !early {
+		return err
+	}
+	return errNotHit
+}
+
+// writesPack reports whether an agent has an unfinished pack open.
+func (a *act) writesPack() bool {
+	return slices.ContainsFunc(a.rig.Nodes, func(n *rig.Host) bool {
+		return slices.ContainsFunc(n.OpenFiles(), func(file string) bool { return strings.HasSuffix(file, ".pack.tmp") })
+	})
 }
 
 // mustFail runs a command once, and wants it to end with one of these exit statuses.
