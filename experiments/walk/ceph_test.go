@@ -57,7 +57,7 @@ func wantFewRequests(t *testing.T, cfg walker.Config) {
 // TestLong_CephRequests is the count of TestLong_Ceph alone. It takes about 1 minute.
 func TestLong_CephRequests(t *testing.T) { wantFewRequests(t, onCeph(t)) }
 
-// TestLong_Ceph checkpoints, restarts and prunes through the faults of a real file system. It takes about 5 minutes.
+// TestLong_Ceph checkpoints, restarts and prunes through the faults of a real file system. It takes about 4 minutes.
 func TestLong_Ceph(t *testing.T) {
 	cfg := onCeph(t)
 	t.Run(string(walker.CountRequests), func(t *testing.T) { wantFewRequests(t, cfg) })

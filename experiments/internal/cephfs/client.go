@@ -54,7 +54,8 @@ func (c *Client) Evict(ctx context.Context) error {
 // Remount replaces the client by a new one. Files that are open stay with the old one, and fail.
 func (c *Client) Remount(ctx context.Context) error {
 	c.fs.process(c.name()).kill()
-	if err := c.fs.run(ctx, `nsenter -t "$0" -m umount --no-mtab --no-canonicalize --lazy "$1"`, c.pid, c.dir); err != nil {
+	const unmount = `nsenter -t "$0" -m umount --no-mtab --no-canonicalize --lazy "$1"`
+	if err := c.fs.run(ctx, unmount, c.pid, c.dir); err != nil {
 		return fmt.Errorf("unmount %s: %w", c.name(), err)
 	}
 	return c.mount(ctx)
