@@ -30,6 +30,8 @@ func syncPath(path, name string) error {
 	}
 	if err = dir.Sync(); err == nil && onLustre(dir) {
 		err = ThroughFiles(osDirectory{dir}, name)
+	} else if err == nil && name != "" && onCephFUSE(dir) {
+		osDirectory{dir}.handOver(name)
 	}
 	return errors.Join(err, dir.Close())
 }
