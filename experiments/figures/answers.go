@@ -41,14 +41,6 @@ var answers = map[string]table{
 		{"eager restart", "arm=restart --eager, processor"},
 		{"its stages", "arm=restart --eager, sum of the stages"},
 	}, columns: []column{{"s/GiB", spread("values")}}},
-	"bare": {result: "bare", command: "tcp -arms bare-taps,bare-default -n 9", named: []line{
-		{"Linux bridge", "arm=bare-taps"},
-		{"Fermata", "arm=bare-default"},
-	}, columns: []column{
-		{"MB/s", spread("mb_per_s")},
-		{"round trip, µs", spread("round_trip_us")},
-		{"processor, s/GB", spread("data_plane_s_per_gb")},
-	}},
 	"restart": {result: "restart", command: "restart -parts sizes -memory 512,4096 -n 2", named: []line{
 		{"`fermata rollback`, repeated", "arm=rollback, repeated"},
 		{"`fermata restart --lazy`", "arm=restart --lazy"},

@@ -92,6 +92,14 @@ var details = map[string]table{
 			{"MTBF known", only("month.learnt=false", spread("month.over_daly"))},
 			{"MTBF learnt", only("month.learnt=true", spread("month.over_daly"))},
 		}},
+	"bare": {result: "bare", command: "tcp -arms bare-taps,bare-default -n 9", named: []line{
+		{"Linux bridge", "arm=bare-taps"},
+		{"Fermata", "arm=bare-default"},
+	}, columns: []column{
+		{"MB/s", spread("mb_per_s")},
+		{"round trip, µs", spread("round_trip_us")},
+		{"processor, s/GB", spread("data_plane_s_per_gb")},
+	}},
 	"scale": {result: "scale", command: "scale -nodes 100,1000 -restarts 1", by: []string{"nodes"}, columns: []column{
 		{"nodes", largest("nodes")},
 		{"until the commit, ms", spread("commit_ms")},
