@@ -37,11 +37,30 @@ func TestCheckpoint_BesideACompaction(t *testing.T) {
 		r.check(os.Remove(file))
 	}
 	r.check(<-during)
-	if taken.ID != r.cluster+"@5" || !taken.Final {
-		t.Errorf("took %+v, want a final checkpoint from the second round after the compaction began", taken)
+	if taken.ID != r.cluster+"@4" || !taken.Final {
+		t.Errorf("took %+v, want a final checkpoint from the round that the compaction has met", taken)
 	}
 
 	r.must(nil, "repo", "check", "--read-data")
 	r.must(nil, "restart", r.cluster)
 	r.wantOff("")
+}
+
+// TestCheckpoint_IsNotCommittedOnAPackThatIsGone removes the packs of a round after its nodes have checked them.
+func TestCheckpoint_IsNotCommittedOnAPackThatIsGone(t *testing.T) {
+	r := newFinishingRig(t)
+	held := filepath.Join(r.Dir, "held")
+	r.arm("n1", fmt.Sprintf("%s=hold(%s)@1", failpoint.AgentAfterPersist, held))
+	during := make(chan error, 1)
+	go func() { during <- r.Command(r.Context(), r.Output(), nil, "checkpoint", r.cluster) }()
+	waittest.Until(r, stepBudget, "the round", func() bool { _, err := os.Stat(held); return err == nil })
+	packs, err := filepath.Glob(filepath.Join(r.Dir, "repository/packs/*/*.pack"))
+	if r.check(err); len(packs) == 0 {
+		t.Fatal("the round has no packs")
+	}
+	for _, file := range append(packs, held) {
+		r.check(os.Remove(file))
+	}
+	r.check(<-during)
+	r.must(nil, "repo", "check", "--read-data")
 }
