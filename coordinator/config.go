@@ -61,9 +61,12 @@ type Config struct {
 
 	// Verify says how the leader verifies the repository. Default: never.
 	Verify keeper.Verification
-	// PurgeAge is the age at which the site deletes files on the repository's file system. The leader warns
-	// before needed files reach it. Default 0: the site deletes none.
+	// PurgeAge is the age at which the site deletes files on the repository's file system. Rounds avoid
+	// old packs, and the leader renews needed files before they reach it. Default 0: the site deletes none.
 	PurgeAge time.Duration
+	// UpkeepCallsPerSecond limits the calls that sweeps, retention, regular verifications and renewals together
+	// make to the repository's file system. 0: no limit.
+	UpkeepCallsPerSecond int
 	// OnEvent lists commands that the leader runs for entries of the history.
 	OnEvent []history.Hook
 	// FenceCommand cuts off the node whose name it gets as its last argument. It must succeed for each lost
@@ -174,6 +177,9 @@ func (c *Config) Validate() error {
 	}
 	if c.NodeLeaseTTL != 0 && c.NodeLeaseTTL < minLeaseTTL {
 		errs = append(errs, fmt.Errorf("node_lease_ttl: %s, want at least %s", c.NodeLeaseTTL, minLeaseTTL))
+	}
+	if n := c.UpkeepCallsPerSecond; n != 0 && n < repository.MinPace {
+		errs = append(errs, fmt.Errorf("upkeep_calls_per_s: %d, want at least %d", n, repository.MinPace))
 	}
 	if c.PurgeAge < 0 {
 		errs = append(errs, fmt.Errorf("purge_age: negative (%s)", c.PurgeAge))

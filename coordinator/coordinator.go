@@ -129,6 +129,7 @@ func (c *Coordinator) run(ctx context.Context, listeners []net.Listener) (err er
 	if c.archive, err = archive.Open(ctx, c.cfg.Repository, c.installation(), c.log); err != nil {
 		return err
 	}
+	c.archive.Pace(c.cfg.UpkeepCallsPerSecond)
 	if err := c.revocations().Load(ctx); err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"fermata/coordinator/record"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
+	"fermata/imageio/stats"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
@@ -417,6 +418,7 @@ func (s *registryServer) Register(ctx context.Context, req *api.RegisterRequest)
 		reply, err := l.nodes.Register(ctx, req)
 		if err == nil {
 			reply.Revocations = s.c.revocations().Exchange(req.GetNode().GetName(), req.GetRevocations())
+			reply.MaxPackAgeMs = uint64(stats.PurgeAge(s.c.cfg.PurgeAge).Reuse().Milliseconds())
 		}
 		return reply, err
 	})

@@ -101,6 +101,7 @@ func (a *Agent) registerOnce(ctx context.Context, conn *grpc.ClientConn) (ttl ti
 	if err := a.wire.Renew(wire.Renewal{Lease: fencer.Lease{Begun: begun, TTL: ttl}, Withheld: reply.GetWithheld()}); err != nil {
 		a.log.Error("cannot apply the renewed lease; guests may be isolated", "error", err)
 	}
+	a.storage.LimitPackAge(time.Duration(reply.GetMaxPackAgeMs()) * time.Millisecond)
 	a.order(reply.GetSuperseded())
 	a.orderTrim(reply.GetTierKeeps())
 	a.learnRevocations(reply.GetRevocations())

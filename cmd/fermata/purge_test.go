@@ -29,3 +29,31 @@ func TestRepo_WarnsBeforeAPurge(t *testing.T) {
 		}
 	}
 }
+
+func TestRepo_RenewsFilesAndRebuildsTheRecord(t *testing.T) {
+	dir := testRepository(t)
+	t.Setenv("FERMATA_REPOSITORY", dir)
+	record, then := filepath.Join(dir, "fermata-repository"), time.Now().Add(-25*24*time.Hour)
+	if err := os.Chtimes(record, then, then); err != nil {
+		t.Fatal(err)
+	}
+	for _, step := range []struct{ line, want string }{
+		{"renew", "--purge-age"},
+		{"check --calls-per-s 3", "at least 10"},
+		{"check --purge-age 30d", "run fermata repo renew"},
+		{"renew --purge-age 30d --calls-per-s 100000", "0 packs with 0 B, and 1 other file"},
+		{"", ""},
+		{"check", "run fermata repo repair"},
+		{"create " + dir, "run fermata repo repair"},
+		{"repair -o json", `"record_rebuilt": true`},
+		{"check", "intact"},
+	} {
+		if step.line == "" {
+			if err := os.Remove(record); err != nil {
+				t.Fatal(err)
+			}
+		} else if got := fermata(t, nil, strings.Fields("repo "+step.line)...); !strings.Contains(got.stdout+got.stderr, step.want) {
+			t.Errorf("%s: %+v, want %q", step.line, got, step.want)
+		}
+	}
+}

@@ -35,6 +35,7 @@ const glanceBudget = 15 * time.Second
 // Concurrency: safe for use by several goroutines.
 type Archive struct {
 	repo         *repository.Repository // immutable; only used through storage
+	paced        *repository.Repository // the same, for upkeep; see Pace
 	dir          string                 // immutable
 	installation Installation           // immutable
 	log          hclog.Logger
@@ -53,6 +54,7 @@ func Open(ctx context.Context, cfg repository.Config, installation Installation,
 	if a.repo, err = open(ctx, cfg); err != nil {
 		return nil, err
 	}
+	a.paced = a.repo
 	ctx, cancel := a.glance(ctx)
 	defer cancel()
 	switch err := a.Own(ctx); {
@@ -68,6 +70,19 @@ func Open(ctx context.Context, cfg repository.Config, installation Installation,
 // storage returns the repository for one call.
 func (a *Archive) storage(ctx context.Context) *repository.Repository {
 	return a.repo.Within(ctx, storagePatience)
+}
+
+// Pace limits the calls of all work that grows with the repository; see Repository.Paced.
+//
+// Preconditions: nobody uses a yet.
+func (a *Archive) Pace(callsPerSecond int) { a.paced = a.repo.Paced(callsPerSecond) }
+
+// IsPaced reports whether Pace has set a limit.
+func (a *Archive) IsPaced() bool { return a.paced != a.repo }
+
+// upkeep is like storage, for work that grows with the repository.
+func (a *Archive) upkeep(ctx context.Context) *repository.Repository {
+	return a.paced.Within(ctx, storagePatience)
 }
 
 // glance returns a context for a short read from the repository.
@@ -100,7 +115,7 @@ func open(ctx context.Context, cfg repository.Config) (*repository.Repository, e
 	answer := make(chan opened, 1)
 	go func() {
 		r, err := repository.Open(ctx, cfg)
-		if errors.Is(err, repository.ErrNotRepository) {
+		if errors.Is(err, repository.ErrNotRepository) && !errors.Is(err, repository.ErrRecordLost) {
 			err = fault.New(fault.NotFound, "%s is not a repository; mount its file system, or create one with fermata repo create %s", cfg.Dir, cfg.Dir)
 		}
 		answer <- opened{r, err}

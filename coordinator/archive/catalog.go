@@ -237,7 +237,7 @@ func (a *Archive) Verify(ctx context.Context, cluster string, epoch uint64, prog
 // Scrub checks all checkpoints and base images, and reads one of so many parts of their packs. It records the
 // damage that it finds.
 func (a *Archive) Scrub(ctx context.Context, part, parts int) (scrub.CheckReport, error) {
-	return scrub.Check(ctx, a.storage(ctx), scrub.CheckOptions{ReadData: true, Part: part, Parts: parts})
+	return scrub.Check(ctx, a.upkeep(ctx), scrub.CheckOptions{ReadData: true, Part: part, Parts: parts})
 }
 
 // UnlessDeleted returns a reader's error, or repository.ErrNotFound if its checkpoint has been deleted meanwhile.

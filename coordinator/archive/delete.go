@@ -74,7 +74,7 @@ func (a *Archive) keepReserve(ctx context.Context) {
 // pack is written. Asking the store after the repository therefore cannot miss a round that
 // is still being driven.
 func (a *Archive) sweepAbandoned(ctx context.Context, rounds prune.Rounds, driven Operations, needed Needed) (freed uint64, err error) {
-	report, err := prune.SweepBeside(ctx, a.storage(ctx), rounds)
+	report, err := prune.SweepBeside(ctx, a.upkeep(ctx), rounds)
 	if err != nil {
 		return 0, err
 	}
@@ -105,6 +105,6 @@ func (a *Archive) sweepAbandoned(ctx context.Context, rounds prune.Rounds, drive
 	if abandoned == 0 {
 		return freed, nil
 	}
-	report, err = prune.SweepBeside(ctx, a.storage(ctx), rounds)
+	report, err = prune.SweepBeside(ctx, a.upkeep(ctx), rounds)
 	return freed + report.FreedBytes, err
 }

@@ -40,7 +40,7 @@ func (a *Archive) prune(ctx context.Context, cluster string, keep prune.Retentio
 		return err
 	}
 	opt := prune.Options{Retention: keep, Clusters: []string{cluster}, Spare: revise}
-	report, err := prune.Expire(ctx, a.storage(ctx), opt)
+	report, err := prune.Expire(ctx, a.upkeep(ctx), opt)
 	if report.Deleted > 0 {
 		a.noteGarbage()
 		a.log.Info("old checkpoints deleted", "cluster", cluster, "checkpoints", report.Deleted)

@@ -18,7 +18,13 @@ type Size struct {
 
 // Size asks for the length of every pack.
 func (a *Archive) Size(ctx context.Context) (size Size, err error) {
-	packs := a.storage(ctx).Packs
+	return sizeOf(ctx, a.storage(ctx).Packs)
+}
+
+// Count is Size at the pace of upkeep, for a caller who can wait.
+func (a *Archive) Count(ctx context.Context) (Size, error) { return sizeOf(ctx, a.upkeep(ctx).Packs) }
+
+func sizeOf(ctx context.Context, packs *packstore.Store) (size Size, err error) {
 	files, err := packs.List(ctx)
 	if err != nil {
 		return Size{}, err

@@ -22,7 +22,7 @@ func (a *Archive) Sweep(ctx context.Context, rounds prune.Rounds) error {
 	var report prune.SweepReport
 	err := a.CheckOwner(ctx)
 	if err == nil {
-		report, err = prune.SweepBeside(ctx, a.storage(ctx), rounds)
+		report, err = prune.SweepBeside(ctx, a.upkeep(ctx), rounds)
 	}
 	if err != nil {
 		a.noteGarbage()

@@ -59,7 +59,8 @@ type Agent struct {
 	cfg  Config // immutable
 	repo *repository.Repository
 
-	news chan struct{} // buffered 1; makes the agent register at once
+	news      chan struct{} // buffered 1; makes the agent register at once
+	packAgeMs atomic.Uint64 // by the latest registration
 
 	mu          sync.Mutex
 	address     string                       // guarded by mu
@@ -205,6 +206,7 @@ func (a *Agent) register(ctx context.Context) error {
 		if err == nil {
 			wait = time.Duration(reply.GetLeaseTtlMs()) * time.Millisecond / 3
 			a.endSuperseded(reply)
+			a.packAgeMs.Store(reply.GetMaxPackAgeMs())
 		} else {
 			next = (next + 1) % len(conns)
 		}
@@ -551,4 +553,9 @@ func sortedKeys[V any](m map[string]V) []string {
 // features returns those of a real agent, except lazy memory: an Agent restores all at once, after DestroyGuests.
 func features() []string {
 	return slices.DeleteFunc(api.Features(), func(f string) bool { return f == api.FeatureLazyMemory })
+}
+
+// MaxPackAge returns the age of packs that the leader has allowed at the latest registration.
+func (a *Agent) MaxPackAge() time.Duration {
+	return time.Duration(a.packAgeMs.Load()) * time.Millisecond
 }

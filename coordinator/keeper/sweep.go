@@ -35,6 +35,9 @@ func (k *Keeper) Sweep(a *archive.Archive) {
 	}
 	sweep := func(ctx context.Context) (time.Time, error) {
 		worked, err := k.sweep(a)
+		if a.IsPaced() { // it has spared the file system already
+			worked /= sweepRest
+		}
 		if a.AwaitsRoom() {
 			first = k.Clock.After(firstSweep)
 		}

@@ -97,7 +97,7 @@ func (r *repository) count(a *archive.Archive) func(context.Context) (time.Time,
 			return time.Now().Add(lookEvery), nil
 		}
 		last = time.Now()
-		size, err := a.Size(ctx)
+		size, err := a.Count(ctx)
 		if err != nil {
 			last = time.Time{}
 			return time.Now().Add(countAfter), err

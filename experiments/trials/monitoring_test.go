@@ -178,7 +178,7 @@ func (p *prometheus) replaceCoordinator() {
 
 	config := filepath.Join(p.Dir, "successor.yaml")
 	settings := strings.Replace(p.contents(p.Dir, "coordinator", "coordinator.yaml"), p.Dir+"/etcd", p.Dir+"/new", 1)
-	settings += "purge_age: 5s\nverify: {every: 1h}\n"
+	settings += "purge_age: 1ms\nverify: {every: 1h}\n" // no renewal is so fast
 	p.check(os.WriteFile(config, []byte(settings), 0o600))
 	p.serveOnHub("-m", p.Fermata, "coordinator", "--config", config, "--log-level", "warn")
 	p.fires("PurgeNear", "purge")

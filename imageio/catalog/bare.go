@@ -95,8 +95,10 @@ func (c *Catalog) abortBare(e manifest.Round) error {
 		return err
 	}
 	mark := c.abortedPath(e)
-	err := c.touch(mark)
-	if IsFull(err) { // no new file either, so borrow one
+	f, err := c.files.FS.Create(mark)
+	if err == nil {
+		err = f.Close()
+	} else if IsFull(err) { // no new file either, so borrow one
 		if l, _ := c.list(e.Cluster); l != nil && len(l.epochs) > 0 {
 			err = c.files.FS.Link(c.outcomePath(manifest.Round{Cluster: e.Cluster, Epoch: l.epochs[0]}), mark)
 		}

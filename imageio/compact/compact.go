@@ -60,17 +60,27 @@ type Pack struct {
 //
 // On error: it gives the packs back, as far as possible.
 func (c *Compaction) Replace(ctx context.Context, packs []pack.ID, write func(taken []pack.ID) (Pack, error)) error {
+	taken, err := c.Take(ctx, packs)
+	if err != nil {
+		return err
+	}
+	return c.Rewrite(taken, write)
+}
+
+// Take is the first half of Replace: it condemns packs, and returns those on which no round relies.
+// One call can serve several of Rewrite. Callers must rewrite each of the packs, or give it back.
+func (c *Compaction) Take(ctx context.Context, packs []pack.ID) (taken []pack.ID, err error) {
 	condemned, err := c.condemn(packs)
 	if err != nil {
-		return errors.Join(err, c.giveBack(condemned))
+		return nil, errors.Join(err, c.GiveBack(condemned))
 	}
 	// The second look makes condemning safe, as in a sweep: it shows every round that
 	// relied on a pack before that was condemned, and later rounds find the pack missing.
 	now, err := c.r.Look(ctx, c.view, nil)
 	if err != nil {
-		return errors.Join(err, c.giveBack(condemned))
+		return nil, errors.Join(err, c.GiveBack(condemned))
 	}
-	var taken, busy []pack.ID
+	var busy []pack.ID
 	for _, id := range condemned {
 		if now.Claimed(id) || now.Fresh(id) || c.isBeingAddedTo(id) {
 			busy = append(busy, id)
@@ -78,20 +88,25 @@ func (c *Compaction) Replace(ctx context.Context, packs []pack.ID, write func(ta
 			taken = append(taken, id)
 		}
 	}
-	if err := c.giveBack(busy); err != nil {
-		return errors.Join(err, c.giveBack(taken))
+	if err := c.GiveBack(busy); err != nil {
+		return nil, errors.Join(err, c.GiveBack(taken))
 	}
 	c.Report.Busy += len(busy)
+	return taken, nil
+}
+
+// Rewrite is the second half of Replace, for packs that Take has returned.
+func (c *Compaction) Rewrite(taken []pack.ID, write func(taken []pack.ID) (Pack, error)) error {
 	if len(taken) == 0 {
 		return nil
 	}
 	to, err := write(taken)
 	if errors.Is(err, fs.ErrNotExist) { // a sweep has taken the packs over, or our unfinished one
 		c.Report.Busy += len(taken)
-		return c.giveBack(taken)
+		return c.GiveBack(taken)
 	}
 	if err != nil {
-		return errors.Join(err, c.giveBack(taken))
+		return errors.Join(err, c.GiveBack(taken))
 	}
 	c.Report.WrittenBytes += uint64(to.size)
 	return c.move(taken, to)
@@ -121,8 +136,8 @@ func (c *Compaction) condemn(packs []pack.ID) (got []pack.ID, err error) {
 	return got, c.withdrawal.Sync()
 }
 
-// giveBack undoes condemn.
-func (c *Compaction) giveBack(packs []pack.ID) error {
+// GiveBack undoes Take.
+func (c *Compaction) GiveBack(packs []pack.ID) error {
 	var errs []error
 	for _, id := range packs {
 		_, err := c.withdrawal.GiveBack(id)

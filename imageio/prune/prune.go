@@ -370,25 +370,61 @@ func (p *Plan) compact(ctx context.Context, c *compact.Compaction, report *Repor
 		report.Compacted, report.Busy, report.WrittenBytes = c.Report.Compacted, c.Report.Busy, c.Report.WrittenBytes
 		report.FreedBytes += c.Report.FreedBytes
 	}()
-	for i, ids := range groups {
-		p.opt.Progress(stepCompact, int64(i), int64(len(groups)))
+	for done, batch := 0, firstBatch; done < len(groups) && report.NoRoom == ""; {
+		some, begun := groups[done:min(done+batch, len(groups))], time.Now()
+		p.opt.Progress(stepCompact, int64(done), int64(len(groups)))
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		err := c.Replace(ctx, ids, func(taken []pack.ID) (compact.Pack, error) { return p.copyLive(ctx, c, taken) })
-		if errors.Is(err, damage.ErrCorrupt) { // these packs are unchanged; continue with the others
-			report.Damaged = append(report.Damaged, err.Error())
-			continue
-		}
-		if catalog.IsFull(err) { // deleting freed too little space for the new pack; these packs are unchanged
+		taken, err := c.Take(ctx, slices.Concat(some...))
+		if catalog.IsFull(err) {
 			report.NoRoom = err.Error()
 			break
+		}
+		looked, busy := time.Now(), c.Report.Busy
+		if err == nil {
+			err = p.rewrite(ctx, c, some, taken, report)
 		}
 		if err != nil {
 			return fmt.Errorf("compact: %w", err)
 		}
+		done += len(some)
+		if c.Report.Busy == busy && time.Since(looked) < max(condemnedFor, looked.Sub(begun)) {
+			batch *= 2
+		} else {
+			batch = max(batch/2, 1)
+		}
 	}
 	p.opt.Progress(stepCompact, int64(len(groups)), int64(len(groups)))
+	return nil
+}
+
+// firstBatch is how many groups share the first look, which lists the whole repository. Later batches grow as long as
+// their packs stay condemned only briefly, and no sweep takes them over.
+const firstBatch = 8
+
+// rewrite replaces the packs of some groups that were taken, and gives back those that it does not get to.
+func (p *Plan) rewrite(ctx context.Context, c *compact.Compaction, groups [][]pack.ID, taken []pack.ID, report *Report) (err error) {
+	defer func() { err = errors.Join(err, c.GiveBack(taken)) }()
+	for _, group := range groups {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		n := 0 // taken has the order of the groups
+		for n < len(taken) && slices.Contains(group, taken[n]) {
+			n++
+		}
+		err := c.Rewrite(taken[:n], func(ids []pack.ID) (compact.Pack, error) { return p.copyLive(ctx, c, ids) })
+		switch taken = taken[n:]; {
+		case errors.Is(err, damage.ErrCorrupt): // these packs are unchanged; continue with the others
+			report.Damaged = append(report.Damaged, err.Error())
+		case catalog.IsFull(err): // deleting freed too little space for the new pack; these packs are unchanged
+			report.NoRoom = err.Error()
+			return nil
+		case err != nil:
+			return err
+		}
+	}
 	return nil
 }
 

@@ -1,11 +1,13 @@
 package prune
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"slices"
+	"time"
 
 	"fermata/imageio/catalog"
 	"fermata/imageio/damage"
@@ -81,7 +83,14 @@ type sweep struct {
 	condemned  []condemnedPack
 	inFlight   map[manifest.Round]bool
 	report     SweepReport
+
+	lookTook time.Duration // by the latest look
+	since    time.Time     // when the first pack was condemned after it; zero: none was
 }
+
+// condemnedFor is how long a slow sweep goes on before it looks whether it has condemned packs that a checkpoint needs
+// by now. Until it gives those back, rounds store their pages again.
+const condemnedFor = 10 * time.Second
 
 type condemnedPack struct {
 	id   pack.ID
@@ -93,7 +102,7 @@ func (s *sweep) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if s.view, err = s.r.Look(ctx, nil, nil); err != nil {
+	if err := s.look(ctx); err != nil {
 		return err
 	}
 	if err := s.condemn(ctx, files); err != nil {
@@ -105,15 +114,13 @@ func (s *sweep) run(ctx context.Context) error {
 	}
 	// The second look makes condemning safe: it shows every round that relied on a pack
 	// before that was condemned, and later rounds find the pack missing.
-	second, err := s.r.Look(ctx, s.view, nil)
-	if err != nil {
+	if err := s.look(ctx); err != nil {
 		return errors.Join(err, s.giveBack())
 	}
-	s.view = second
 	if err := s.outwait(ctx, await); err != nil {
 		return errors.Join(err, s.giveBack())
 	}
-	if err := s.execute(); err != nil {
+	if err := s.execute(ctx); err != nil {
 		return err
 	}
 	if err := s.finishMoves(files); err != nil {
@@ -140,6 +147,11 @@ func (s *sweep) condemn(ctx context.Context, files []packstore.File) error {
 		}
 		if f.State != packstore.Final && f.State != packstore.Condemned {
 			continue
+		}
+		if !s.since.IsZero() && time.Since(s.since) > max(condemnedFor, 4*s.lookTook) {
+			if err := s.look(ctx); err != nil {
+				return err
+			}
 		}
 		// Take over every pack that another sweep has condemned: that sweep may be dead,
 		// and the pack may be needed.
@@ -168,17 +180,21 @@ func (s *sweep) condemn(ctx context.Context, files []packstore.File) error {
 		}
 		if taken {
 			s.condemned = append(s.condemned, condemnedPack{id: f.ID, size: size})
+			s.since = cmp.Or(s.since, time.Now())
 		}
 	}
 	return s.withdrawal.Sync()
 }
 
-// outwait calls await, unless it is nil, and then looks again. It first gives back the packs that are needed
-// already, because rounds that begin meanwhile do not see condemned packs.
-func (s *sweep) outwait(ctx context.Context, await func(context.Context) error) error {
-	if await == nil {
-		return nil
+// look brings the view up to date. It gives back the condemned packs that are needed, because rounds that begin
+// meanwhile do not see those.
+func (s *sweep) look(ctx context.Context) error {
+	begun := time.Now()
+	view, err := s.r.Look(ctx, s.view, nil)
+	if err != nil {
+		return err
 	}
+	s.view, s.lookTook, s.since = view, time.Since(begun), time.Time{}
 	var errs []error
 	s.condemned = slices.DeleteFunc(s.condemned, func(c condemnedPack) bool {
 		needed := s.view.Needs(c.id)
@@ -187,17 +203,18 @@ func (s *sweep) outwait(ctx context.Context, await func(context.Context) error) 
 		}
 		return needed
 	})
-	if err := errors.Join(errs...); err != nil {
-		return err
+	return errors.Join(errs...)
+}
+
+// outwait calls await, unless it is nil, and then looks again.
+func (s *sweep) outwait(ctx context.Context, await func(context.Context) error) error {
+	if await == nil {
+		return nil
 	}
 	if err := await(ctx); err != nil {
 		return err
 	}
-	third, err := s.r.Look(ctx, s.view, nil)
-	if err == nil {
-		s.view = third
-	}
-	return err
+	return s.look(ctx)
 }
 
 // isGarbage reports whether the first look shows that nothing needs a pack.
@@ -223,15 +240,15 @@ func (s *sweep) isGarbage(f packstore.File) (bool, error) {
 	return true, nil
 }
 
-// execute removes the condemned packs that nothing needs according to the second look
-// either, and gives the others back.
-func (s *sweep) execute() error {
+// execute removes the packs that are still condemned after the last look.
+func (s *sweep) execute(ctx context.Context) error {
+	begun := time.Now()
 	var gone []pack.ID
 	var errs []error
 	for _, c := range s.condemned {
-		if s.view.Needs(c.id) {
-			errs = append(errs, s.rescue(c))
-			continue
+		if ctx.Err() != nil && time.Since(begun) > time.Second { // the next sweep takes the rest over
+			errs = append(errs, ctx.Err())
+			break
 		}
 		removed, err := s.withdrawal.Remove(c.id)
 		if err != nil {

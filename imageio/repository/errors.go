@@ -18,6 +18,9 @@ var (
 	// ErrAway says that the repository is not where it was opened. Its file system may not be
 	// mounted any more.
 	ErrAway = durable.ErrAway
+	// ErrRecordLost says that a repository is there, but its record is not; see RebuildRecord. Such
+	// an error also matches ErrAway, ErrNotRepository or ErrExists.
+	ErrRecordLost = durable.ErrRecordLost
 	// ErrNoHardLinks says that a file system cannot hold a repository.
 	ErrNoHardLinks = durable.ErrNoHardLinks
 	// ErrMaybeRecorded says that an outcome may have been recorded, or may still appear.

@@ -125,7 +125,14 @@ func (r *Repository) RemoveKey(id string) error {
 	case !slices.Contains(ids, id):
 		err = fmt.Errorf("keys that open it are %s: %w", strings.Join(ids, ", "), ErrNotFound)
 	default:
-		err = r.revoke(id)
+		for there := true; there && err == nil; { // RenewRecord may have put it back before its copy was removed
+			if err = r.revoke(id); err == nil {
+				_, gone := r.files.FS.Stat(r.keyPath(id))
+				if there = gone == nil; !errors.Is(gone, fs.ErrNotExist) {
+					err = gone
+				}
+			}
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("remove key %.40q: %w", id, err)

@@ -1,7 +1,6 @@
 package repository_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"testing"
 
 	"fermata/imageio/baseimage"
-	"fermata/imageio/extent"
 	"fermata/imageio/manifest"
 	"fermata/imageio/object"
 	"fermata/imageio/prune"
@@ -150,10 +148,7 @@ func TestQuota_ImagesAreRemoved(t *testing.T) {
 	ctx, fsys := t.Context(), newCrashFS(t, 1)
 	r := mustCreate(t, smallConfig(fsys))
 	for i, name := range []string{"whole", "unfinished"} {
-		const size = 20 * object.PageBytes
-		var data extent.Set
-		data.Add(extent.Extent{Len: size})
-		disk := repository.SectionOf(bytes.NewReader(noise(uint64(i), size)), 0, size, data)
+		disk := noiseSource(uint64(i), 20*object.PageBytes)
 		stop := func() error { return []error{nil, context.Canceled}[i] }
 		if _, err := baseimage.Add(ctx, r, name, disk, baseimage.AddOptions{Check: stop}); !errors.Is(err, stop()) {
 			t.Fatal(err)

@@ -328,6 +328,12 @@ func (r *Repository) create(ctx context.Context) error {
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+	if r.wasUsed() { // with a new identity, no sweep would free the packs
+		if _, err := r.files.FS.Stat(r.recordPath()); err == nil { // another Create was faster
+			return ErrExists
+		}
+		return durable.RecordLost(ErrExists)
+	}
 	if err := r.files.ProbeLinks(); err != nil {
 		return err
 	}
@@ -339,9 +345,7 @@ func (r *Repository) create(ctx context.Context) error {
 		return err
 	}
 	r.id = id
-	rec, version := record{ID: id, Hash: hashName, PageBytes: object.PageBytes}, uint32(plainRecord)
 	if r.cfg.Key != nil {
-		rec.Cipher, version = cipherName, encryptedRecord
 		if r.files.Domain, err = seal.NewDomain(); err != nil {
 			return err
 		}
@@ -349,15 +353,11 @@ func (r *Repository) create(ctx context.Context) error {
 			return err
 		}
 	}
-	body, err := json.Marshal(rec)
+	data, err := r.encodeRecord()
 	if err != nil {
 		return err
 	}
-	data, err := recordKind(version).Encode(body)
-	if err != nil {
-		return err
-	}
-	err = r.files.Create(r.cfg.Dir, "."+recordName+"."+id+durable.TempSuffix, recordName, data)
+	err = r.files.Create(r.cfg.Dir, r.recordTemp(id), recordName, data)
 	if durable.IsTaken(err) {
 		return ErrExists
 	}
@@ -399,14 +399,18 @@ func Open(_ context.Context, cfg Config) (*Repository, error) {
 		return nil, fmt.Errorf("open repository: %w", err)
 	}
 	err = r.identify()
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("open repository %s: %w", cfg.Dir, errors.Join(ErrNotRepository, err))
-	}
-	if err != nil {
-		return nil, fmt.Errorf("open repository %s: %w", cfg.Dir, err)
-	}
-	rec, err := decodeRecord(r.identity.Record)
+	var rec record
 	if err == nil {
+		rec, err = decodeRecord(r.identity.Record)
+	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		if err = errors.Join(ErrNotRepository, err); r.wasUsed() {
+			err = durable.RecordLost(err)
+		}
+	case errors.Is(err, ErrCorrupt):
+		err = fmt.Errorf("%w; run fermata repo repair", err)
+	case err == nil:
 		r.id, r.files = rec.ID, r.over(r.files.FS)
 		err = r.unlock(rec.Cipher != "")
 	}

@@ -16,7 +16,9 @@ import (
 	"fermata/imageio/frame"
 	"fermata/imageio/manifest"
 	"fermata/imageio/pack"
+	"fermata/imageio/packstore"
 	"fermata/imageio/repository"
+	"fermata/imageio/vfs"
 )
 
 // CheckOptions say how much Check reads.
@@ -103,6 +105,8 @@ type checked struct {
 	known  scans
 	again  scans          // of checkpoints that are read in full, although opt names only a part
 	byName map[string]int // from the name of a damaged object to its position in report.Damage
+	recall *recall
+	trees  *packstore.Store // through recall
 	report CheckReport
 }
 
@@ -111,6 +115,10 @@ func check(ctx context.Context, r *repository.Repository, opt CheckOptions) (*ch
 	if err := opt.validate(); err != nil {
 		return c, err
 	}
+	c.trees = r.PacksThrough(func(fsys vfs.FS) vfs.FS {
+		c.recall = &recall{FS: fsys}
+		return c.recall
+	})
 	all, err := r.Candidates(ctx)
 	if err != nil {
 		return c, err
@@ -160,7 +168,7 @@ func (c *checked) one(ctx context.Context, r *repository.Repository, e manifest.
 			all, known, reads = true, c.again, func(pack.ID) bool { return true }
 		}
 	}
-	report, err := verifyWith(ctx, r, rec.Manifest, VerifyOptions{}, known, reads)
+	report, err := c.verify(ctx, r, rec.Manifest, known, reads)
 	if err != nil || len(report.Damage) > 0 {
 		if now, readErr := r.ReadOutcome(e); readErr == nil && now.Outcome == catalog.OutcomeDeleted {
 			return nil // meanwhile, so its packs may be missing
@@ -201,6 +209,19 @@ func (c *checked) one(ctx context.Context, r *repository.Repository, e manifest.
 		}
 	}
 	return nil
+}
+
+// verify is verifyWith, but first tries what it recalls of the checkpoint before.
+func (c *checked) verify(ctx context.Context, r *repository.Repository, m *manifest.Manifest, known scans, reads func(pack.ID) bool) (VerifyReport, error) {
+	c.recall.turn()
+	v := newVerify(r, VerifyOptions{}, known, reads)
+	if v.trees = c.trees; v.run(ctx, m) == nil && len(v.report.Damage) == 0 {
+		v.conclude()
+		return v.report, nil
+	}
+	c.recall.turn() // twice, so that it forgets everything
+	c.recall.turn()
+	return verifyWith(ctx, r, m, VerifyOptions{}, known, reads)
 }
 
 // add adds damage of a checkpoint to the report. whole means that it affects the whole

@@ -68,7 +68,7 @@ func repair(ctx context.Context, r *repository.Repository, report *RepairReport,
 	if err != nil || len(c.report.Damage) == 0 {
 		return err
 	}
-	m := &mending{r: r, found: c, lost: map[pack.ID]bool{}, needs: map[pack.ID]*needs{}}
+	m := &mending{r: r, found: c, lost: map[pack.ID]bool{}, needs: map[pack.ID]*needs{}, holder: map[pack.ID]pack.ID{}}
 	if err := m.plan(ctx); err != nil {
 		return err
 	}
@@ -101,10 +101,11 @@ func repair(ctx context.Context, r *repository.Repository, report *RepairReport,
 type mending struct {
 	r       *repository.Repository
 	found   *checked
-	healthy *tree.Reader       // finds the intact objects of all packs
-	order   []pack.ID          // damaged packs, in the order in which they are replaced
-	needs   map[pack.ID]*needs // by damaged pack
-	lost    map[pack.ID]bool   // packs with a needed object of which no intact copy exists
+	healthy *tree.Reader        // finds the intact objects of all packs
+	holder  map[pack.ID]pack.ID // results of Follow
+	order   []pack.ID           // damaged packs, in the order in which they are replaced
+	needs   map[pack.ID]*needs  // by damaged pack
+	lost    map[pack.ID]bool    // packs with a needed object of which no intact copy exists
 }
 
 // needs lists the objects that checkpoints need from a damaged pack.
@@ -162,7 +163,13 @@ func (m *mending) planOne(ctx context.Context, man *manifest.Manifest) error {
 	}
 	var sick []pack.ID
 	for _, id := range ids {
-		actual, err := m.r.Packs.Follow(id)
+		actual, known := m.holder[id]
+		var err error
+		if !known {
+			if actual, err = m.r.Packs.Follow(id); err == nil {
+				m.holder[id] = actual
+			}
+		}
 		if err != nil && !damage.Shows(err) {
 			return err
 		}

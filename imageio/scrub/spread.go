@@ -65,15 +65,19 @@ func spread(ctx context.Context, r *repository.Repository, from *manifest.Manife
 	return errors.Join(errs...)
 }
 
-// spreadTo records the damage of the packs in sick for one checkpoint, if it needs them.
+// spreadTo records the damage of the packs in sick for one checkpoint, if it needs them. It adds
+// the packs that it has looked for to sick.
 func spreadTo(ctx context.Context, r *repository.Repository, m *manifest.Manifest, sick map[pack.ID]bool, known scans) error {
 	ids, err := packstore.ParseIDs(m.Packs)
 	if err != nil {
 		return err
 	}
 	if !slices.ContainsFunc(ids, func(id pack.ID) bool {
-		actual, _ := r.Packs.Follow(id)
-		return sick[id] || sick[actual]
+		if _, known := sick[id]; !known {
+			actual, _ := r.Packs.Follow(id)
+			sick[id] = sick[actual]
+		}
+		return sick[id]
 	}) {
 		return nil
 	}

@@ -100,6 +100,15 @@ type scan struct {
 
 	base      *unusableBase // of a reference pack, or nil
 	confirmed bool          // a verification has concluded with it
+	unmarked  bool          // a verification has removed the mark of the pack
+}
+
+// unmarked reports whether it has been called for a scanned pack before.
+func (s scans) unmarked(id pack.ID) (before bool) {
+	if found := s[id]; found != nil {
+		before, found.unmarked = found.unmarked, true
+	}
+	return before
 }
 
 // unusableBase says why pages of a base image could not be verified.
@@ -136,7 +145,7 @@ func (s scans) unverified() (reasons []string, changed bool) {
 func verifyWith(ctx context.Context, r *repository.Repository, m *manifest.Manifest, opt VerifyOptions, known scans, read func(pack.ID) bool) (VerifyReport, error) {
 	doubted := false
 	for range packstore.MaxMoves {
-		v := &verify{r: r, opt: opt, scans: known, read: read, runs: map[place]int{}, objects: map[place]int{}, bad: map[pack.ID]bool{}, whole: map[object.Ref]bool{}}
+		v := newVerify(r, opt, known, read)
 		err := v.run(ctx, m)
 		if err == nil && !doubted && slices.ContainsFunc(v.report.Damage, catalog.Damage.Unread) {
 			// A read error counts only if it comes before and after a moment at which the file system works.
@@ -158,12 +167,20 @@ func verifyWith(ctx context.Context, r *repository.Repository, m *manifest.Manif
 	return VerifyReport{}, errors.New("its packs were compacted again and again; try again when no prune is running")
 }
 
+func newVerify(r *repository.Repository, opt VerifyOptions, known scans, read func(pack.ID) bool) *verify {
+	return &verify{
+		r: r, trees: r.Packs, opt: opt, scans: known, read: read,
+		runs: map[place]int{}, objects: map[place]int{}, bad: map[pack.ID]bool{}, whole: map[object.Ref]bool{},
+	}
+}
+
 // place is the place of a run, or of an object at an offset in it.
 type place struct{ pack, run, offset uint32 }
 
 // verify is one run of Verify. Only the goroutine that runs it uses the maps.
 type verify struct {
 	r       *repository.Repository
+	trees   *packstore.Store // from which rd reads; scans use r
 	opt     VerifyOptions
 	scans   scans
 	read    func(pack.ID) bool
@@ -198,7 +215,7 @@ func (v *verify) run(ctx context.Context, m *manifest.Manifest) error {
 	if err != nil {
 		return err
 	}
-	rd, err := tree.Load(ctx, v.r.Packs, ids, nil)
+	rd, err := tree.Load(ctx, v.trees, ids, nil)
 	if err != nil {
 		return err
 	}
@@ -209,7 +226,7 @@ func (v *verify) run(ctx context.Context, m *manifest.Manifest) error {
 		if err == nil {
 			continue
 		}
-		if !damage.Shows(err) {
+		if !damage.Shows(err) || v.trees != v.r.Packs {
 			return err
 		}
 		v.scans[id] = &scan{err: err}
@@ -502,7 +519,7 @@ func (v *verify) markPack(id pack.ID) error {
 	case v.bad[id]:
 		v.r.Forget([]pack.ID{id})
 		return v.r.Packs.MarkDamaged(id)
-	case v.read(id):
+	case v.read(id) && !v.scans.unmarked(id):
 		return v.r.Packs.MarkWhole(id)
 	default:
 		return nil

@@ -10,9 +10,18 @@ import (
 	"fermata/imageio/repository"
 )
 
+// PurgeAge is the age at which a site deletes files. Its methods give the ages at which something is done about that.
+type PurgeAge time.Duration
+
+// Reuse is the age up to which rounds rely on a pack. The packs of a running cluster then leave with its old
+// checkpoints, and need no renewal.
+func (a PurgeAge) Reuse() time.Duration { return time.Duration(a) / 2 }
+
+// Renewal is the age at which a file is written anew if it is still needed, however seldom checkpoints are taken.
+func (a PurgeAge) Renewal() time.Duration { return time.Duration(a) / 8 * 5 }
+
 // PurgeWarning returns a warning if files that checkpoints need have reached three quarters of the age at which the
-// site purges its file system. Otherwise it returns an empty string. New checkpoints reuse old packs without
-// touching them, so their age says nothing about that of the checkpoints.
+// site purges its file system, which means that they are not being renewed. Otherwise it returns an empty string.
 func PurgeWarning(ctx context.Context, r *repository.Repository, age time.Duration, now time.Time) (string, error) {
 	written, err := writtenTimes(ctx, r)
 	if err != nil {
@@ -28,7 +37,7 @@ func PurgeWarning(ctx context.Context, r *repository.Repository, age time.Durati
 		return "", nil
 	}
 	return fmt.Sprintf("files that checkpoints need are near the purge age of %s (%d of %d, the oldest written %s ago); "+
-		"exempt %s from purges, or move to a new repository with fermata repo copy",
+		"run fermata repo renew, which says what prevents their renewal, or exempt %s from purges",
 		days(age), near, len(written), days(oldest), r.Config().Dir), nil
 }
 

@@ -42,8 +42,9 @@ type Config struct {
 //
 // Concurrency: safe for use by several goroutines.
 type Repository struct {
-	cfg      Config      // immutable
-	coherent atomic.Bool // see isCoherent
+	cfg      Config       // immutable
+	coherent atomic.Bool  // see isCoherent
+	packAge  atomic.Int64 // see LimitPackAge
 
 	mu      sync.Mutex
 	open    *repository.Repository // nil until the repository is open; guarded by mu
@@ -122,7 +123,7 @@ func (r *Repository) Within(ctx context.Context) (*repository.Repository, error)
 	open, problem := r.open, r.problem
 	r.mu.Unlock()
 	if open != nil {
-		return open.Within(ctx, 0), nil
+		return r.aged(open).Within(ctx, 0), nil
 	}
 	class := fault.ClassOf(problem)
 	if class == fault.None || class == fault.Internal {

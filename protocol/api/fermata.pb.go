@@ -9130,8 +9130,9 @@ type RegisterReply struct {
 	// withheld lists the clusters that are being replaced, or have been. The reply does not renew the
 	// lease for their earlier incarnations.
 	Withheld      []*SupersededIncarnation `protobuf:"bytes,3,rep,name=withheld,proto3" json:"withheld,omitempty"`
-	TierKeeps     []*TierKeep              `protobuf:"bytes,4,rep,name=tier_keeps,json=tierKeeps,proto3" json:"tier_keeps,omitempty"` // for the clusters in NodeTier.newest
-	Revocations   *RevocationList          `protobuf:"bytes,5,opt,name=revocations,proto3" json:"revocations,omitempty"`              // the leader's; with crl only if the request had fewer entries
+	TierKeeps     []*TierKeep              `protobuf:"bytes,4,rep,name=tier_keeps,json=tierKeeps,proto3" json:"tier_keeps,omitempty"`               // for the clusters in NodeTier.newest
+	Revocations   *RevocationList          `protobuf:"bytes,5,opt,name=revocations,proto3" json:"revocations,omitempty"`                            // the leader's; with crl only if the request had fewer entries
+	MaxPackAgeMs  uint64                   `protobuf:"varint,6,opt,name=max_pack_age_ms,json=maxPackAgeMs,proto3" json:"max_pack_age_ms,omitempty"` // rounds rely on no older pack, because the site purges files; 0: no limit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9199,6 +9200,13 @@ func (x *RegisterReply) GetRevocations() *RevocationList {
 		return x.Revocations
 	}
 	return nil
+}
+
+func (x *RegisterReply) GetMaxPackAgeMs() uint64 {
+	if x != nil {
+		return x.MaxPackAgeMs
+	}
+	return 0
 }
 
 // SupersededIncarnation orders an agent to end the guests of a cluster whose incarnation began
@@ -14535,7 +14543,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0fRegisterRequest\x12(\n" +
 	"\x04node\x18\x01 \x01(\v2\x14.fermata.v1.NodeInfoR\x04node\x126\n" +
 	"\rnewest_fences\x18\x02 \x03(\v2\x11.fermata.v1.FenceR\fnewestFences\x12<\n" +
-	"\vrevocations\x18\x03 \x01(\v2\x1a.fermata.v1.RevocationListR\vrevocations\"\xa6\x02\n" +
+	"\vrevocations\x18\x03 \x01(\v2\x1a.fermata.v1.RevocationListR\vrevocations\"\xcd\x02\n" +
 	"\rRegisterReply\x12 \n" +
 	"\flease_ttl_ms\x18\x01 \x01(\x04R\n" +
 	"leaseTtlMs\x12A\n" +
@@ -14545,7 +14553,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\bwithheld\x18\x03 \x03(\v2!.fermata.v1.SupersededIncarnationR\bwithheld\x123\n" +
 	"\n" +
 	"tier_keeps\x18\x04 \x03(\v2\x14.fermata.v1.TierKeepR\ttierKeeps\x12<\n" +
-	"\vrevocations\x18\x05 \x01(\v2\x1a.fermata.v1.RevocationListR\vrevocations\"}\n" +
+	"\vrevocations\x18\x05 \x01(\v2\x1a.fermata.v1.RevocationListR\vrevocations\x12%\n" +
+	"\x0fmax_pack_age_ms\x18\x06 \x01(\x04R\fmaxPackAgeMs\"}\n" +
 	"\x15SupersededIncarnation\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12!\n" +

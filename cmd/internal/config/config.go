@@ -46,12 +46,16 @@ func RepositoryHere() (Repository, error) {
 
 // PurgeAgeHere returns the purge age of this machine's coordinator, if that uses the repository in dir, and
 // otherwise 0.
-func PurgeAgeHere(dir string) time.Duration {
-	var c Coordinator
+func PurgeAgeHere(dir string) time.Duration { return coordinatorOf(dir).PurgeAge }
+
+// UpkeepCallsHere is like PurgeAgeHere, for the calls a second that upkeep may make.
+func UpkeepCallsHere(dir string) int { return coordinatorOf(dir).UpkeepCallsPerS }
+
+func coordinatorOf(dir string) (c Coordinator) {
 	if Read(coordinatorPath, &c) != nil || filepath.Clean(string(c.Repository.Dir)) != filepath.Clean(dir) {
-		return 0
+		return Coordinator{}
 	}
-	return c.PurgeAge
+	return c
 }
 
 func readIfThere(path string, into any) error {

@@ -41,6 +41,8 @@ type Coordinator struct {
 		Part  string        `yaml:"part" scope:"site"` // 1/N
 	} `yaml:"verify"`
 	PurgeAge time.Duration `yaml:"purge_age" scope:"site"`
+	// UpkeepCallsPerS limits the calls of sweeps, retention, verifications and renewals to the file system.
+	UpkeepCallsPerS int `yaml:"upkeep_calls_per_s" scope:"site"`
 
 	OnEvent []struct {
 		Events  []string `yaml:"events" scope:"site"`

@@ -58,8 +58,8 @@ func coordinatorSettings(f config.Coordinator, log hclog.Logger) (coordinator.Co
 	cfg := coordinator.Config{
 		Listen: f.Listen, Advertise: f.Advertise, Plaintext: f.Plaintext, WebListen: f.Web.Listen,
 		Repository: repository.Config{Dir: string(f.Repository.Dir)},
-		PurgeAge:   f.PurgeAge,
-		Writers:    f.Writers, NodeLeaseTTL: f.NodeLeaseTTL, JobExpiry: f.JobExpiry, Timeouts: coordinator.Timeouts(f.Timeouts.Timeouts), Logger: log,
+		PurgeAge:   f.PurgeAge, UpkeepCallsPerSecond: f.UpkeepCallsPerS,
+		Writers: f.Writers, NodeLeaseTTL: f.NodeLeaseTTL, JobExpiry: f.JobExpiry, Timeouts: coordinator.Timeouts(f.Timeouts.Timeouts), Logger: log,
 	}
 	limits := f.JobLimits
 	if limits.RepositoryMiB < 0 || limits.OverlayMiB < 0 || limits.TierMiB < 0 {

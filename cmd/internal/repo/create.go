@@ -56,7 +56,7 @@ inherit the layout.
 With a key (see "fermata repo key create"), everything in the repository is
 encrypted.
 
-If the file system squashes root on some machines, name an account with --account
+If the file system squashes root on some machines, name a user with --account,
 and run the command where root is not squashed. Programs that run as root then
 use the repository as that user, on all machines.`,
 		Example: `  fermata repo create /archive/fermata --key-file /etc/fermata/archive.key

@@ -32,6 +32,7 @@ func Command(op *verb.Operator) *cobra.Command {
 		newRepoCheckCommand(o),
 		newRepoRepairCommand(o),
 		newRepoPruneCommand(o),
+		newRepoRenewCommand(o),
 		newRepoCopyCommand(o),
 		newRepoKeyCommand(o),
 		newRepoReleaseCommand(o),
@@ -108,6 +109,7 @@ The command reads only metadata, not page data.`,
 	}
 	addPurgeAge(c, &purgeAge)
 	f.add(c)
+	f.addPace(c)
 	return o.Follows(c)
 }
 
@@ -156,6 +158,7 @@ purge_age of this machine's coordinator.`,
 	}
 	addPurgeAge(c, &purgeAge)
 	f.add(c)
+	f.addPace(c)
 	f.addBases(c)
 	c.Flags().BoolVar(&opt.ReadData, "read-data", false, "read and verify every byte of every pack")
 	c.Flags().StringVar(&subset, "read-data-subset", "", "read and verify part `N/M` of the packs")
@@ -182,7 +185,7 @@ func (o *operator) printCheck(check view.RepoCheck, repair *view.RepoRepair) err
 }
 
 func newRepoRepairCommand(o *operator) *cobra.Command {
-	var f repositoryFlags
+	f := repositoryFlags{rebuilds: true}
 	c := &cobra.Command{
 		Use:   "repair",
 		Short: "Repair what can be repaired and report what is lost",
@@ -193,7 +196,10 @@ After damage has been found, new checkpoints store the affected pages again. So
 take a checkpoint first: the repair can then use these new copies.
 
 A pack is left as it is if some of its data is found nowhere else, because the
-storage that held it may become available again.`,
+storage that held it may become available again.
+
+If the file fermata-repository is lost, as in a purge, the command first
+rebuilds it from the packs. Running daemons then go on by themselves.`,
 		Example: "  fermata repo repair",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -203,11 +209,13 @@ storage that held it may become available again.`,
 					return err
 				}
 				doc := view.OfRepoRepair(report)
+				doc.RecordRebuilt = f.rebuilt
 				return o.printCheck(doc.Left, &doc)
 			})
 		},
 	}
 	f.add(c)
+	f.addPace(c)
 	f.addBases(c)
 	return o.Follows(c)
 }
@@ -289,6 +297,7 @@ not import or copy into the repository meanwhile.`,
 		},
 	}
 	f.add(c)
+	f.addPace(c)
 	flags := c.Flags()
 	flags.IntVar(&opt.Retention.Last, "keep-last", 0, "keep the newest `N` checkpoints per cluster")
 	flags.IntVar(&opt.Retention.Hourly, "keep-hourly", 0, "keep the newest of each of the last `N` hours")

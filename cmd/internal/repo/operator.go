@@ -3,6 +3,7 @@
 package repo
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,6 +39,14 @@ type repositoryFlags struct {
 	key         config.Key
 	compression string
 	bases       []string
+	pace        *int // calls a second; nil in commands without that flag
+	rebuilds    bool // open rebuilds a lost record
+	rebuilt     bool // it has done so
+}
+
+// addPace adds the flag of commands whose work grows with the repository.
+func (f *repositoryFlags) addPace(c *cobra.Command) {
+	f.pace = c.Flags().Int("calls-per-s", 0, "at most `N` file system calls a second")
 }
 
 func (f *repositoryFlags) add(c *cobra.Command) {
@@ -57,8 +66,27 @@ func (f *repositoryFlags) open(ctx context.Context, o *operator) (*repository.Re
 	if err != nil {
 		return nil, err
 	}
-	r, err := openAt(ctx, string(where.Dir), f.keyOr(o, where.Key), f.compression, f.bases...)
-	return r, keyHint(err)
+	dir, pace := string(where.Dir), 0
+	if f.pace != nil {
+		if pace = cmp.Or(*f.pace, config.UpkeepCallsHere(dir)); pace != 0 && pace < repository.MinPace {
+			return nil, app.Usagef("--calls-per-s %d: want at least %d", pace, repository.MinPace)
+		}
+	}
+	cfg, err := configAt(ctx, dir, f.keyOr(o, where.Key), f.compression, f.bases...)
+	if err == nil && f.rebuilds {
+		f.rebuilt, err = repository.RebuildRecord(ctx, cfg)
+	}
+	if err != nil {
+		return nil, keyHint(err)
+	}
+	if f.rebuilt {
+		o.Env.Notice("the record of the repository was lost, and has been rebuilt")
+	}
+	r, err := repository.Open(ctx, cfg)
+	if err != nil {
+		return nil, keyHint(err)
+	}
+	return r.Paced(pace), nil
 }
 
 // keyOr returns the source of the repository's key. Flags override the environment, which
@@ -197,11 +225,16 @@ func addKeyFlags(c *cobra.Command, key *config.Key, prefix, what string) {
 
 // openAt opens the repository in dir. bases are files of base images that have moved.
 func openAt(ctx context.Context, dir string, key config.Key, compression string, bases ...string) (*repository.Repository, error) {
-	k, err := key.Load(ctx)
+	cfg, err := configAt(ctx, dir, key, compression, bases...)
 	if err != nil {
 		return nil, err
 	}
-	return repository.Open(ctx, repository.Config{Dir: dir, Compression: compression, Key: k, Bases: &basefile.Local{Elsewhere: bases}})
+	return repository.Open(ctx, cfg)
+}
+
+func configAt(ctx context.Context, dir string, key config.Key, compression string, bases ...string) (repository.Config, error) {
+	k, err := key.Load(ctx)
+	return repository.Config{Dir: dir, Compression: compression, Key: k, Bases: &basefile.Local{Elsewhere: bases}}, err
 }
 
 // keyHint adds the ways to name a key to an error that says that the key is missing.

@@ -365,7 +365,7 @@ func (h head) checkRepository(ctx context.Context) (exists bool, err error) {
 	}
 	r, err := repository.Open(ctx, cfg)
 	switch {
-	case errors.Is(err, repository.ErrNotRepository):
+	case errors.Is(err, repository.ErrNotRepository) && !errors.Is(err, repository.ErrRecordLost):
 		return false, nil
 	case errors.Is(err, repository.ErrKeyMissing):
 		return true, fault.WithHint(err, "name its key with --key-file or --key-command")

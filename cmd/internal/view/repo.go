@@ -223,6 +223,8 @@ type RepoRepair struct {
 	Found    RepoCheck `json:"found"`
 	Repaired []string  `json:"repaired"` // packs
 	Left     RepoCheck `json:"left"`
+
+	RecordRebuilt bool `json:"record_rebuilt,omitempty"` // the file fermata-repository was lost
 }
 
 // OfRepoRepair converts the report of a repair.

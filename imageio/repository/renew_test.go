@@ -1,0 +1,260 @@
+package repository_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"fermata/imageio/baseimage"
+	"fermata/imageio/catalog"
+	"fermata/imageio/extent"
+	"fermata/imageio/manifest"
+	"fermata/imageio/object"
+	"fermata/imageio/prune"
+	"fermata/imageio/repository"
+	"fermata/imageio/scrub"
+	"fermata/imageio/seal"
+	"fermata/imageio/vfs"
+	"fermata/imageio/vfs/crashfs"
+)
+
+func noiseSource(seed uint64, size int) repository.Source {
+	var data extent.Set
+	data.Add(extent.Extent{Len: int64(size)})
+	return repository.SectionOf(bytes.NewReader(noise(seed, size)), 0, int64(size), data)
+}
+
+func must(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func onDisk(t *testing.T, seed uint64) repository.Config {
+	cfg := crashConfig(t, nil, seed)
+	cfg.Dir = filepath.Join(t.TempDir(), "r")
+	return cfg
+}
+
+func renewAll(ctx context.Context, r *repository.Repository) error {
+	_, err := scrub.Renew(ctx, r, scrub.RenewOptions{Before: time.Now()})
+	return err
+}
+
+func TestRenew_OutlivesAPurge(t *testing.T) {
+	const day = 24 * time.Hour
+	ctx, cfg := t.Context(), onDisk(t, 1)
+	r := mustCreate(t, cfg)
+	mustCheckpoint(t, r, 1, guestImages(1))
+	mustCheckpoint(t, r, 2, guestImages(2))
+	pruned, err := planAndPrune(ctx, r, prune.Options{Retention: prune.Retention{Last: 1}, CompactBelow: 1})
+	if err != nil || pruned.Compacted == 0 {
+		t.Fatalf("%+v, %v", pruned, err)
+	}
+	_, err = baseimage.Add(ctx, r, "os", noiseSource(1, 9*object.PageBytes), baseimage.AddOptions{})
+	must(t, err, r.Own(ctx, "site", ""), r.KeepReserve(ctx), r.MarkBases("web", []uint64{2}),
+		r.Abort(ctx, "web", 7, ""), r.Abort(ctx, "web", 8, ""), r.Abort(ctx, "job", 1, ""))
+	_, err = prune.Sweep(ctx, r) // it removes the image's claim
+	must(t, err)
+	old := map[string]os.FileInfo{}
+	for _, path := range allFiles(t, vfs.OS{}, cfg.Dir) {
+		must(t, os.Chtimes(path, time.Time{}, time.Now().Add(-20*day)))
+		f, err := os.Open(path) // it keeps its number from being used again
+		must(t, err)
+		defer func() { _ = f.Close() }()
+		old[path], _ = f.Stat()
+	}
+
+	opt := scrub.RenewOptions{Before: time.Now().Add(-10 * day), Passing: func(name string) bool { return name == "job" }}
+	_, err = scrub.Renew(ctx, r, opt)
+	must(t, err)
+	var purged []string
+	for path, before := range old {
+		if now, err := os.Stat(path); err == nil && os.SameFile(before, now) {
+			must(t, os.Remove(path))
+			purged = append(purged, filepath.Base(filepath.Dir(path))+strings.TrimLeft(filepath.Base(path), "0"))
+		}
+	}
+	slices.Sort(purged)
+	if want := []string{"job1.outcome", "web7.outcome"}; !slices.Equal(purged, want) {
+		t.Errorf("the purge takes %v, want %v", purged, want)
+	}
+	for _, r := range []*repository.Repository{r, mustOpen(t, cfg, 1)} {
+		wantRestore(t, r, 2, guestImages(2))
+		report, err := scrub.Check(ctx, r, scrub.CheckOptions{ReadData: true})
+		if err != nil || report.Images != 1 || len(report.Damage) > 0 {
+			t.Errorf("%+v, %v", report, err)
+		}
+	}
+	if swept, err := prune.Sweep(ctx, r); err != nil || len(swept.InFlight) > 0 {
+		t.Errorf("%+v, %v", swept, err)
+	}
+	if again, err := scrub.Renew(ctx, r, opt); err != nil || again != (scrub.RenewReport{}) {
+		t.Errorf("young files are renewed: %+v, %v", again, err)
+	}
+}
+
+// besideEachCall runs work again and again. Each time, another process does something before another one of its calls.
+func besideEachCall(t *testing.T, seed uint64, prepare, work, beside, check func(*repository.Repository)) {
+	for at, reached := 0, true; reached && !t.Failed(); at++ {
+		fsys := newCrashFS(t, 1)
+		other := mustCreate(t, crashConfig(t, fsys, seed))
+		prepare(other)
+		calls, armed := 0, false
+		cfg := crashConfig(t, vfs.Around(fsys, func(name string, call func() error) error {
+			if armed && len(filepath.Base(name)) > 2 { // not the 256 directories of packs
+				if calls++; calls == at+1 {
+					beside(other)
+				}
+			}
+			return call()
+		}), seed)
+		r := mustOpen(t, cfg, 1)
+		armed = true
+		if work(r); calls > at {
+			check(other)
+		}
+		if reached = calls > at; t.Failed() {
+			t.Logf("before call %d", at)
+		}
+	}
+}
+
+func onePack(seed uint64) map[string][]byte { return map[string][]byte{"a": noise(seed, 100)} }
+
+func TestRenew_BringsNothingBack(t *testing.T) {
+	ctx := t.Context()
+	besideEachCall(t, 0,
+		func(r *repository.Repository) { mustCheckpoint(t, r, 1, onePack(1)) },
+		func(r *repository.Repository) { must(t, renewAll(ctx, r)) },
+		func(r *repository.Repository) { // without a sweep, which would remove the renewal's files
+			must(t, r.Bury(ctx, manifest.Round{Cluster: "web", Epoch: 1}))
+		},
+		func(r *repository.Repository) {
+			wantOutcome(t, r, 1, repository.OutcomeDeleted)
+			_, err := prune.Sweep(ctx, r)
+			must(t, err)
+			wantOnlyLiveFiles(t, r, r.Config().FS)
+		})
+}
+
+func TestRenew_GivesNoMovedPackItsNameBack(t *testing.T) {
+	ctx, two := t.Context(), map[string][]byte{"a": noise(1, 100), "b": noise(2, 100)}
+	moves := 0
+	besideEachCall(t, 0,
+		func(r *repository.Repository) {
+			mustCheckpoint(t, r, 1, two)
+			mustCheckpoint(t, r, 2, onePack(1))
+			must(t, r.Bury(ctx, manifest.Round{Cluster: "web", Epoch: 1}))
+		},
+		func(r *repository.Repository) { must(t, renewAll(ctx, r)) },
+		func(r *repository.Repository) {
+			report, err := planAndPrune(ctx, r, prune.Options{CompactBelow: 1})
+			must(t, err)
+			moves += report.Compacted
+		},
+		func(r *repository.Repository) {
+			_, err := prune.Sweep(ctx, r)
+			must(t, err)
+			wantRestore(t, r, 2, onePack(1))
+			wantOnlyLiveFiles(t, r, r.Config().FS)
+		})
+	if moves == 0 {
+		t.Error("nothing was compacted")
+	}
+}
+
+func TestRenew_BringsNoKeyBack(t *testing.T) {
+	key, err := seal.NewKey(rand.Reader)
+	must(t, err)
+	besideEachCall(t, 1,
+		func(r *repository.Repository) { must(t, r.AddKey(key)) },
+		func(r *repository.Repository) { must(t, renewAll(t.Context(), r)) },
+		func(r *repository.Repository) { must(t, r.RemoveKey(key.ID())) },
+		func(r *repository.Repository) {
+			if keys, err := r.Keys(); err != nil || len(keys) != 1 {
+				t.Errorf("keys %v, %v", keys, err)
+			}
+		})
+}
+
+func TestRenew_CrashAnywhere(t *testing.T) {
+	crashCase(t, func(r *repository.Repository) { mustCheckpoint(t, r, 1, onePack(1)) }, renewAll,
+		func(t *testing.T, r *repository.Repository, _ *crashfs.FS, _ bool) {
+			wantRestore(t, r, 1, onePack(1))
+			must(t, renewAll(t.Context(), r))
+			if _, err := prune.Delete(t.Context(), r, "web", 1); err != nil {
+				t.Fatal(err)
+			}
+			if files, err := r.Packs.List(t.Context()); err != nil || len(files) > 0 {
+				t.Errorf("left behind: %v, %v", files, err)
+			}
+		})
+}
+
+func TestRenew_LeavesADamagedPackAndGoesOn(t *testing.T) {
+	fsys := newCrashFS(t, 1)
+	r := mustCreate(t, smallConfig(fsys))
+	mustCheckpoint(t, r, 1, distinct(1))
+	packs := allFiles(t, fsys, packsDir(r))
+	must(t, fsys.FlipByte(packs[0], 500, 1),
+		r.RecordDamage(t.Context(), manifest.Round{Cluster: "web", Epoch: 1}, []catalog.Damage{{Object: "x"}}, true))
+	report, err := scrub.Renew(t.Context(), r, scrub.RenewOptions{Before: time.Now()})
+	if !errors.Is(err, repository.ErrCorrupt) || report.Packs != len(packs)-1 || len(packs) < 2 {
+		t.Errorf("%+v, %v; want all of %d packs but one", report, err, len(packs))
+	}
+	if log := fsys.Log(); strings.Count(log, "-> 00000000000000000001.damage") != 2 {
+		t.Errorf("the damage record was not renewed:\n%s", log)
+	}
+}
+
+func TestRebuildRecord_KeepsTheIdentity(t *testing.T) {
+	for seed := range uint64(2) {
+		ctx, fsys := t.Context(), newCrashFS(t, 1)
+		cfg := crashConfig(t, fsys, seed)
+		r := mustCreate(t, cfg)
+		mustCheckpoint(t, r, 1, guestImages(1))
+		must(t, fsys.Remove(r.RecordPath()))
+		_, openErr := repository.Open(ctx, cfg)
+		_, createErr := repository.Create(ctx, cfg)
+		_, askErr := r.Outcome(ctx, "web", 2)
+		for i, err := range []error{openErr, createErr, askErr, r.CheckPresent()} {
+			if !errors.Is(err, repository.ErrRecordLost) || !strings.Contains(err.Error(), "fermata repo repair") {
+				t.Errorf("error %d: %v", i, err)
+			}
+		}
+		if _, err := repository.RebuildRecord(ctx, crashConfig(t, fsys, 1-seed)); err == nil {
+			t.Error("it was rebuilt with the wrong kind of key")
+		}
+		for _, want := range []bool{true, false, true} {
+			if rebuilt, err := repository.RebuildRecord(ctx, cfg); rebuilt != want || err != nil {
+				t.Fatalf("rebuilt: %t, %v; want %t", rebuilt, err, want)
+			}
+			if must(t, r.CheckPresent()); !want {
+				must(t, fsys.FlipByte(r.RecordPath(), 30, 1))
+			}
+		}
+		wantRestore(t, mustOpen(t, cfg, 1), 1, guestImages(1))
+	}
+}
+
+func TestRebuildRecord_MakesNoEncryptedRepositoryPlain(t *testing.T) {
+	fsys := newCrashFS(t, 1)
+	r := mustCreate(t, crashConfig(t, fsys, 1))
+	mustCheckpoint(t, r, 1, onePack(1))
+	must(t, fsys.Remove(r.RecordPath()), fsys.Remove(allFiles(t, fsys, testDir+"/keys")[0]))
+	for seed := range uint64(2) {
+		_, err := repository.RebuildRecord(t.Context(), crashConfig(t, fsys, seed))
+		if err == nil || !strings.Contains(err.Error(), "from a backup") {
+			t.Errorf("got %v", err)
+		}
+	}
+}
