@@ -2,6 +2,7 @@ package dirsync
 
 import (
 	"os"
+	"time"
 
 	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
@@ -23,6 +24,9 @@ func onCephFUSE(dir *os.File) bool {
 	return len(mounts) > 0 && mounts[0].FSType == "fuse.ceph-fuse"
 }
 
+// newFor is how long a file counts as new. Sites that purge old files forbid changing their times.
+const newFor = time.Minute
+
 // handOver saves the first reader of a new file on another client of CephFS a wait of up to 5 s. The name is durable
 // already, so a failure only costs that time.
 //
@@ -31,6 +35,11 @@ func onCephFUSE(dir *os.File) bool {
 // change that is synced through a read-only descriptor gives the right up, too, and flushes the journal at once. The
 // client skips a change to the same value, so this one sets the time of access, as a read would.
 func (d osDirectory) handOver(name string) {
+	var st unix.Statx_t
+	known := func(dir int) error { return unix.Statx(dir, name, unix.AT_STATX_DONT_SYNC, unix.STATX_MTIME, &st) }
+	if d.call("stat", name, known) != nil || time.Since(time.Unix(st.Mtime.Sec, 0)) > newFor {
+		return
+	}
 	f, err := d.open(name, unix.O_RDONLY|unix.O_NONBLOCK)
 	if err != nil {
 		return
