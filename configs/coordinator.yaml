@@ -50,7 +50,9 @@ node_lease_ttl: 10s # how long after its last message a node counts as alive; th
 
 # verify: {every: 24h, part: 1/7} # read a seventh of the repository each day; the result is an event
 
-# purge_age: 30d # if your site purges old files on the repository's filesystem: warn before needed files are that old
+# purge_age: 30d # if your site purges old files on the repository's filesystem: store needed data again before it is that old
+
+# upkeep_calls_per_s: 500 # limit for the metadata calls of sweeps, retention, verifications and renewals
 
 # on_event: # commands that get an event as JSON on standard input; docs/monitoring.md lists the kinds
 #   - events: [recovery-done, recovery-needed, crash-loop, recovery-abandoned, damage, checkpoint-failed]

@@ -370,7 +370,7 @@ func (p *Plan) compact(ctx context.Context, c *compact.Compaction, report *Repor
 		report.Compacted, report.Busy, report.WrittenBytes = c.Report.Compacted, c.Report.Busy, c.Report.WrittenBytes
 		report.FreedBytes += c.Report.FreedBytes
 	}()
-	for done, batch := 0, firstBatch; done < len(groups) && report.NoRoom == ""; {
+	for done, batch := 0, 1; done < len(groups) && report.NoRoom == ""; {
 		some, begun := groups[done:min(done+batch, len(groups))], time.Now()
 		p.opt.Progress(stepCompact, int64(done), int64(len(groups)))
 		if err := ctx.Err(); err != nil {
@@ -389,7 +389,7 @@ func (p *Plan) compact(ctx context.Context, c *compact.Compaction, report *Repor
 			return fmt.Errorf("compact: %w", err)
 		}
 		done += len(some)
-		if c.Report.Busy == busy && time.Since(looked) < max(condemnedFor, looked.Sub(begun)) {
+		if done >= batchFrom && c.Report.Busy == busy && time.Since(looked) < max(condemnedFor, looked.Sub(begun)) {
 			batch *= 2
 		} else {
 			batch = max(batch/2, 1)
@@ -399,9 +399,9 @@ func (p *Plan) compact(ctx context.Context, c *compact.Compaction, report *Repor
 	return nil
 }
 
-// firstBatch is how many groups share the first look, which lists the whole repository. Later batches grow as long as
-// their packs stay condemned only briefly, and no sweep takes them over.
-const firstBatch = 8
+// batchFrom is how many groups get a look of their own, which lists the whole repository. Later ones share looks, in
+// batches that grow as long as their packs stay condemned only briefly, and no sweep takes them over.
+const batchFrom = 4
 
 // rewrite replaces the packs of some groups that were taken, and gives back those that it does not get to.
 func (p *Plan) rewrite(ctx context.Context, c *compact.Compaction, groups [][]pack.ID, taken []pack.ID, report *Report) (err error) {
