@@ -106,9 +106,9 @@ func upkeepCosts(t *testing.T, clusters, checkpoints int) map[string]int64 {
 }
 
 func TestUpkeep_GrowsWithTheRepository(t *testing.T) {
-	small := upkeepCosts(t, 12, 8)
+	small := upkeepCosts(t, 6, 8)
 	for shape, large := range map[string]map[string]int64{
-		"clusters": upkeepCosts(t, 48, 8), "checkpoints": upkeepCosts(t, 12, 32),
+		"clusters": upkeepCosts(t, 24, 8), "checkpoints": upkeepCosts(t, 6, 32),
 	} {
 		for _, what := range slices.Sorted(maps.Keys(small)) {
 			t.Logf("four times the %s, %s: %d, then %d", shape, what, small[what], large[what])

@@ -219,8 +219,7 @@ func (c *checked) verify(ctx context.Context, r *repository.Repository, m *manif
 		v.conclude()
 		return v.report, nil
 	}
-	c.recall.turn() // twice, so that it forgets everything
-	c.recall.turn()
+	c.recall.forget()
 	return verifyWith(ctx, r, m, VerifyOptions{}, known, reads)
 }
 

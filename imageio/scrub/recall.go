@@ -40,14 +40,26 @@ type answer struct {
 
 func (a answer) size() int { return 256 + len(a.data) + 128*len(a.names) }
 
-// turn forgets all answers for which nobody has asked since the last turn.
+// turn forgets the answers for which nobody has asked since the last turn. It keeps listings, which all checkpoints
+// share.
 func (r *recall) turn() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, a := range r.earlier {
-		r.bytes -= a.size()
+	for q, a := range r.earlier {
+		if a.names != nil {
+			r.now[q] = a
+		} else {
+			r.bytes -= a.size()
+		}
 	}
 	r.now, r.earlier = map[question]answer{}, r.now
+}
+
+// forget forgets everything.
+func (r *recall) forget() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.now, r.earlier, r.bytes = map[question]answer{}, nil, 0
 }
 
 func (r *recall) ask(q question, find func() answer) answer {
