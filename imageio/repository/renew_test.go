@@ -258,3 +258,38 @@ func TestRebuildRecord_MakesNoEncryptedRepositoryPlain(t *testing.T) {
 		}
 	}
 }
+
+// A renewal may stall before its last rename, and go on at any step of a removal.
+func TestRenew_ThatStallsUndoesNoRemoval(t *testing.T) {
+	key, err := seal.NewKey(rand.Reader)
+	must(t, err)
+	var copies map[string]string
+	besideEachCall(t, 1,
+		func(r *repository.Repository) {
+			mustCheckpoint(t, r, 1, onePack(1))
+			must(t, r.AddKey(key))
+			keyFile, dir := testDir+"/keys/"+r.ID()+"."+key.ID()+".key", testDir+"/clusters/web/"
+			copies = map[string]string{
+				keyFile + ".0123456789abcdef.tmp":                  keyFile,
+				dir + ".00000000000000000001.0000000000000000.tmp": dir + "00000000000000000001.outcome",
+			}
+			for temp, path := range copies {
+				data, err := vfs.ReadFile(r.Config().FS, path, 1<<20)
+				must(t, err, vfs.WriteFile(r.Config().FS, temp, data))
+			}
+		},
+		func(r *repository.Repository) {
+			must(t, r.RemoveKey(key.ID()), r.Bury(t.Context(), manifest.Round{Cluster: "web", Epoch: 1}))
+		},
+		func(r *repository.Repository) {
+			for temp, path := range copies {
+				_ = r.Config().FS.Rename(temp, path) // it may have been removed
+			}
+		},
+		func(r *repository.Repository) {
+			wantOutcome(t, r, 1, repository.OutcomeDeleted)
+			if keys, err := r.Keys(); err != nil || len(keys) != 1 {
+				t.Errorf("keys %v, %v", keys, err)
+			}
+		})
+}
