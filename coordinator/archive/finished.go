@@ -47,7 +47,7 @@ func (a *Archive) Finished(
 			return c, err
 		}
 	}
-	if c.Packs, err = a.storage(ctx).PacksOf(ctx, m, c.Guests); err != nil {
+	if c.Guests, c.Packs, err = a.storage(ctx).Carry(ctx, m, c.Guests); err != nil {
 		return c, fmt.Errorf("checkpoint %s: %w", record.ID(cluster, m.Epoch), err)
 	}
 	return c, nil

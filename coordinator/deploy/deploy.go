@@ -47,6 +47,7 @@ type Node struct {
 	TakesDigest   bool   // it has api.FeatureMembersDigest
 	LeavesOff     bool   // it has api.FeaturePoweredOff
 	LoadsLazily   bool   // it has api.FeatureLazyMemory
+	FindsPacks    bool   // it has api.FeatureOwnPacks
 
 	RepositoryProblem string // why it cannot use the repository; empty: it can
 }
@@ -58,6 +59,7 @@ func NodeOf(info *api.NodeInfo) Node {
 		TakesDigest: slices.Contains(info.GetFeatures(), api.FeatureMembersDigest),
 		LeavesOff:   slices.Contains(info.GetFeatures(), api.FeaturePoweredOff),
 		LoadsLazily: slices.Contains(info.GetFeatures(), api.FeatureLazyMemory),
+		FindsPacks:  slices.Contains(info.GetFeatures(), api.FeatureOwnPacks),
 
 		RepositoryProblem: info.GetRepositoryProblem(),
 	}

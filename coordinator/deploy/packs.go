@@ -14,7 +14,7 @@ func SharePacks(parts []Part, m *manifest.Manifest) {
 	list := tree.ListOf(m.Packs)
 	for i := range parts {
 		p := &parts[i]
-		if p.Packs = m.Packs; len(m.Packs) <= fewPacks {
+		if p.Packs, p.MorePacksIn = m.Packs, ""; len(m.Packs) <= fewPacks || !p.Node.FindsPacks {
 			continue
 		}
 		var guides []string

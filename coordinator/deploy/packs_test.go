@@ -25,10 +25,14 @@ func TestSharePacks_TellsANodeOfALargeCheckpointOnlyItsOwn(t *testing.T) {
 		}
 	}
 	with := func(guide string) Part {
-		return Part{Images: []*api.GuestImage{{Objects: []*api.ImageObject{{Guide: guide}}}}}
+		return Part{Node: Node{FindsPacks: true}, Images: []*api.GuestImage{{Objects: []*api.ImageObject{{Guide: guide}}}}}
 	}
-	parts := []Part{with(guide.Encode()), with("")}
+	parts := []Part{with(guide.Encode()), with(""), with(guide.Encode())}
+	parts[2].Node.FindsPacks = false
 	SharePacks(parts, m)
+	if len(parts[2].Packs) != len(m.Packs) {
+		t.Errorf("an old agent gets %d packs", len(parts[2].Packs))
+	}
 	guided, unguided := requestFor(Incarnation{}, parts[0], nil), parts[1]
 	if !slices.Equal(guided.Packs, m.Packs[:1]) || guided.MorePacksIn != "c@7" || len(unguided.Packs) != len(m.Packs) {
 		t.Errorf("%d packs and more in %q; without a guide %d", len(guided.Packs), guided.MorePacksIn, len(unguided.Packs))

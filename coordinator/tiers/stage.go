@@ -41,10 +41,11 @@ func (f *Found) Stage(
 			partOf[g.GetGuest()] = p
 		}
 	}
+	f.shareStable(plan, base)
 	var calls sync.WaitGroup
 	errs := make([]error, len(plan))
 	for i := range plan {
-		req, packs := &api.StagePartsRequest{}, stablePacks(&plan[i], base)
+		req, packs := &api.StagePartsRequest{}, plan[i].Packs
 		for _, guest := range plan[i].Guests {
 			if p := partOf[guest.GetName()]; !slices.Contains(req.Parts, p.HeldPart) {
 				req.Parts, packs = append(req.Parts, p.HeldPart), append(packs, p.image.GetPacks()...)
@@ -93,14 +94,20 @@ func (f *Found) stageOn(
 	return f.judge(err)
 }
 
-// stablePacks returns the packs of the repository that a node is told. Further ones can only be in the base.
-func stablePacks(p *deploy.Part, base *manifest.Manifest) []string {
-	if p.MorePacksIn == "" {
-		return slices.Clone(base.Packs)
+// shareStable tells each part the packs of the repository for its guests. They are all in the base, which also has their
+// base images.
+func (f *Found) shareStable(plan []deploy.Part, base *manifest.Manifest) {
+	all := &manifest.Manifest{Cluster: base.Cluster, Epoch: base.Epoch, Packs: slices.Clone(base.Packs)}
+	for _, p := range f.parts {
+		all.Packs = append(all.Packs, p.image.GetPacks()...) // because the guides name them
 	}
-	p.MorePacksIn = base.Round().String()
-	return slices.DeleteFunc(slices.Clone(p.Packs), func(name string) bool {
-		id, _ := pack.ParseID(name) // the node checks it
-		return id.Transient()
-	})
+	slices.Sort(all.Packs)
+	all.Packs = slices.Compact(all.Packs)
+	deploy.SharePacks(plan, all)
+	for i := range plan {
+		plan[i].Packs = slices.DeleteFunc(slices.Clone(plan[i].Packs), func(name string) bool {
+			id, _ := pack.ParseID(name) // the node checks it
+			return id.Transient()
+		})
+	}
 }

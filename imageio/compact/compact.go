@@ -82,7 +82,7 @@ func (c *Compaction) Take(ctx context.Context, packs []pack.ID) (taken []pack.ID
 	}
 	var busy []pack.ID
 	for _, id := range condemned {
-		if now.Claimed(id) || now.Fresh(id) || c.isBeingAddedTo(id) {
+		if now.Claimed(id) || now.Fresh(id) {
 			busy = append(busy, id)
 		} else {
 			taken = append(taken, id)
@@ -110,13 +110,6 @@ func (c *Compaction) Rewrite(taken []pack.ID, write func(taken []pack.ID) (Pack,
 	}
 	c.Report.WrittenBytes += uint64(to.size)
 	return c.move(taken, to)
-}
-
-// isBeingAddedTo reports whether the round that has written a pack had no outcome before the packs were chosen. That
-// round needs the pack without a claim, and its commit may not look for it again.
-func (c *Compaction) isBeingAddedTo(id pack.ID) bool {
-	round, err := c.r.Packs.WriterOf(id)
-	return err == nil && c.view.Outcome(round) == catalog.OutcomeNone
 }
 
 // condemn takes packs out of use, so that no further round can rely on them. It returns

@@ -394,7 +394,7 @@ func (x *Index) Ordinal(id pack.ID) (ordinal uint32, ok bool) {
 	return ordinal, ok
 }
 
-// Remove removes packs and all objects that are located in them. It scans the whole
+// Remove removes packs, and all objects that are located in them. It scans the whole
 // index once, so remove several packs in one call.
 func (x *Index) Remove(ids []pack.ID) {
 	x.mu.Lock()
@@ -437,6 +437,29 @@ func (x *Index) Remove(ids []pack.ID) {
 		x.free = append(x.free, number)
 	}
 	x.segments.Store(&left)
+}
+
+// Drop is like Remove, but keeps the objects that another pack in the index has, too.
+func (x *Index) Drop(ids []pack.ID) {
+	if !slices.ContainsFunc(ids, x.Has) {
+		return
+	}
+	x.Remove(ids)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	segments := *x.segments.Load()
+	for number, s := range segments {
+		if s == nil || !s.shadowed.Load() {
+			continue
+		}
+		wins := func(other uint32) bool { return x.lowest && x.before(x.ids[s.pack], x.ids[other]) }
+		for i, id := range s.ids {
+			sh := x.shard(id)
+			sh.mu.Lock()
+			sh.add(segments, id, uint32(number*segmentObjects+i), wins)
+			sh.mu.Unlock()
+		}
+	}
 }
 
 // Len returns the number of objects.

@@ -2,6 +2,7 @@ package manifest
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 )
 
@@ -34,4 +35,11 @@ func (r Round) Title() string {
 		return "image " + name
 	}
 	return "checkpoint " + r.String()
+}
+
+// ParseRound is the inverse of Round.String.
+func ParseRound(text string) (_ Round, ok bool) {
+	cluster, digits, _ := strings.Cut(text, "@")
+	epoch, err := strconv.ParseUint(digits, 10, 64)
+	return Round{Cluster: cluster, Epoch: epoch}, err == nil && ValidCluster(cluster) == nil
 }

@@ -153,15 +153,6 @@ func (s *Store) RoundOf(f File) (manifest.Round, error) {
 	return manifest.Round{Cluster: h.Cluster, Epoch: h.Epoch}, nil
 }
 
-// WriterOf is RoundOf for a pack that still has its bytes, under any name.
-func (s *Store) WriterOf(id pack.ID) (round manifest.Round, err error) {
-	err = s.at(id, func(path string) (err error) {
-		round, err = s.RoundOf(File{ID: id, name: filepath.Base(path)})
-		return err
-	})
-	return round, err
-}
-
 // MarkDamaged creates a mark beside a pack, so that later checkpoints store its pages
 // again instead of relying on it.
 func (s *Store) MarkDamaged(id pack.ID) error {

@@ -17,6 +17,7 @@ import (
 type Condition struct {
 	Usable  bool      // it is final, and has no mark of damage
 	Absent  bool      // it does not have its final name
+	Marked  bool      // it has a mark of damage
 	Written time.Time // zero: unknown
 }
 
@@ -36,7 +37,7 @@ func (s *Store) Inspect(ctx context.Context, ids []pack.ID) ([]Condition, error)
 		if err != nil && !absent {
 			return err
 		}
-		all[i] = Condition{Usable: !absent && !marked, Absent: absent, Written: info.Modified}
+		all[i] = Condition{Usable: !absent && !marked, Absent: absent, Marked: marked, Written: info.Modified}
 		return nil
 	})
 }

@@ -44,28 +44,8 @@ func (w *Writer) begin(ctx context.Context) error {
 		own.packs = maps.Clone(s.packs)
 	})
 	r.DropClaims(own.claims)
-	r.trimSpares()
-	r.room.forgetDeclined(r.room.stocks.has)
-	ids := slices.DeleteFunc(idsOf(own.packs), func(id pack.ID) bool {
-		return !r.index.Has(id) && !r.room.worthReading(id, r.index.Len())
-	})
-	if err := w.claim(ids); err != nil {
-		return err
-	}
-	usable, absent, err := r.sift(ctx, ids)
-	if err != nil {
-		return err
-	}
-	for _, id := range usable {
-		w.safe[id] = true
-	}
-	r.checkOthers(ctx, w.safe)
-	successors, err := r.successors(ctx, absent, own.packs)
-	if err != nil {
-		return err
-	}
-	r.room.stocks.add(w.holder(), true, successors...)
-	if err := r.learnOwn(ctx, append(usable, successors...)); err != nil {
+	var err error
+	if w.safe, w.doubtful, err = r.update(ctx, own.packs, w.claim); err != nil {
 		return err
 	}
 	if own.stored {
@@ -74,20 +54,51 @@ func (w *Writer) begin(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// ExpectPrevious is Expect for guests that a process has taken over from another, with the packs that they had in the
-// newest checkpoint before a round.
-func (r *Repository) ExpectPrevious(e manifest.Round, node string) error {
-	m, err := r.Previous(e)
-	if m == nil {
-		return err
+// Update brings the index up to date for some guests as Begin does, but claims nothing. It suits a round that lasts
+// long, and may fail.
+func (r *Repository) Update(ctx context.Context, h Holder) error {
+	var own map[pack.ID]bool
+	r.room.stocks.with(h, func(s *stock) { own = maps.Clone(s.packs) })
+	_, _, err := r.update(ctx, own, func([]pack.ID) error { return nil })
+	return err
+}
+
+// update checks the index, and adds the packs of a stock to it. It returns those that were usable after they had been
+// passed to first, and the result of checkOthers.
+func (r *Repository) update(
+	ctx context.Context, own map[pack.ID]bool, first func([]pack.ID) error,
+) (checked map[pack.ID]bool, doubtful map[uint32]bool, _ error) {
+	r.trimSpares()
+	r.room.forgetDeclined(r.room.stocks.has)
+	objects := r.index.Len()
+	ids := slices.DeleteFunc(idsOf(own), func(id pack.ID) bool {
+		return !r.index.Has(id) && !r.room.worthReading(id, objects)
+	})
+	if err := first(ids); err != nil {
+		return nil, nil, err
 	}
+	usable, absent, err := r.sift(ctx, ids)
+	if err != nil {
+		return nil, nil, err
+	}
+	checked = setOf(usable)
+	doubtful = r.checkOthers(ctx, checked)
+	successors, err := r.successors(ctx, absent, own)
+	if err != nil {
+		return nil, nil, err
+	}
+	return checked, doubtful, r.learnOwn(ctx, append(usable, successors...))
+}
+
+// PacksOfGuests returns the packs of a checkpoint that hold some of its guests, as far as their guides tell.
+func PacksOfGuests(m *manifest.Manifest, names []string) []string {
 	var guides []string
 	for _, g := range m.Guests {
-		if g.Node == node {
+		if slices.Contains(names, g.Name) {
 			guides = append(guides, GuidesOf(g)...)
 		}
 	}
-	return r.Expect(Holder{e.Cluster, node}, tree.ListOf(m.Packs).Holding(guides))
+	return tree.ListOf(m.Packs).Holding(guides)
 }
 
 // GuidesOf returns the guides of all images of a guest, for tree.PackList.

@@ -170,7 +170,7 @@ func TestBegin_StoresAgainOnlyWhatItCannotRelyOn(t *testing.T) {
 			if third := a.round(t, 3, images); third.NewPacks > 0 {
 				t.Errorf("the next round stores %d packs", third.NewPacks)
 			}
-			if claims, _ := os.ReadDir(filepath.Join(cfg.Dir, "claims", "web")); len(claims) != 1 {
+			if claims, _ := os.ReadDir(filepath.Join(cfg.Dir, "claims", "web")); len(claims) > 1 {
 				t.Errorf("claims pile up: %v", claims)
 			}
 		})
@@ -202,7 +202,9 @@ func TestBegin_BuildsOnAnAbortedRoundAndOnAnEarlierAgent(t *testing.T) {
 		t.Errorf("%d packs of the aborted round were stored again", res.NewPacks)
 	}
 	a = newAgent(t, cfg, "n1")
-	succeed(t, a.ExpectPrevious(manifest.Round{Cluster: "web", Epoch: 3}, "n1"))
+	m, err := r.Manifest(t.Context(), "web", 2)
+	succeed(t, err)
+	succeed(t, a.Expect(repository.Holder{Cluster: "web", Node: "n1"}, repository.PacksOfGuests(m, []string{"a"})))
 	if res := a.round(t, 3, images); res.NewPacks > 0 {
 		t.Errorf("%d packs of the earlier agent were stored again", res.NewPacks)
 	}
@@ -329,20 +331,51 @@ func TestCopy_HasGuidesToItsOwnPacks(t *testing.T) {
 	}
 }
 
-// A checkpoint relies on a page in the new pack of a round in flight. Only a repair would choose that pack.
-func TestReplace_LeavesThePackOfARoundInFlight(t *testing.T) {
+// Another checkpoint relies on a page in the new pack of a round in flight. Only a repair would choose that pack.
+func TestFinish_ProtectsNewPacks(t *testing.T) {
 	ctx, cfg := t.Context(), bigPacks(newCrashFS(t, 1))
 	r := mustCreate(t, cfg)
-	written, err := write(ctx, r, 2, guestImages(1))
-	succeed(t, err)
-	mustCheckpoint(t, r, 1, map[string][]byte{"a": guestImages(1)["a"]})
+	mustCheckpoint(t, r, 1, guestImages(3))
+	b := newAgent(t, cfg, "n1").begin(t, 2)
+	b.store(t, "n1", guestImages(1))
 	view, err := r.Look(ctx, nil, nil)
 	succeed(t, err)
 	c, err := compact.New(r, view)
 	succeed(t, err)
-	succeed(t, c.Replace(ctx, packIDs(t, written), func([]pack.ID) (compact.Pack, error) {
+	succeed(t, c.Replace(ctx, packIDs(t, b.m), func([]pack.ID) (compact.Pack, error) {
 		return c.Write(manifest.Round{Cluster: "web", Epoch: 1}, func(*compact.Output) error { return nil })
 	}))
-	succeed(t, r.CommitChecking(ctx, written, nil))
+	succeed(t, r.CommitChecking(ctx, b.m, nil))
 	wantRestore(t, r, 2, guestImages(1))
+}
+
+// Two nodes have equal guests. Then the second guest comes to the first node, whose index has the same pages elsewhere.
+func TestBegin_KnowsItsOwnCopiesWhenSparesLeave(t *testing.T) {
+	cfg, memory := smallConfig(newCrashFS(t, 1)), noise(1, 200*object.PageBytes)
+	mustCreate(t, cfg)
+	a := newAgent(t, cfg, "n1")
+	_, results := together(t, 1, []agent{a, newAgent(t, cfg, "n2")}, memory, memory)
+	here := repository.Holder{Cluster: "web", Node: "n1"}
+	a.Leave(here)
+	succeed(t, errors.Join(a.Expect(here, results[1].Packs), a.Load(t.Context(), results[1].Packs)))
+	if res := a.round(t, 3, map[string][]byte{"n2": memory}); res.NewPacks > 0 {
+		t.Errorf("%d of %d packs were stored again", res.NewPacks, len(results[1].Packs))
+	}
+}
+
+func TestBegin_NeitherUsesNorEvictsThePacksOfOthersThatDoNotAnswer(t *testing.T) {
+	broken := &brokenFS{FS: newCrashFS(t, 1), meet: func(string) error { return syscall.EIO }}
+	mustCreate(t, bigPacks(broken))
+	a, images := newAgent(t, bigPacks(broken), "n1"), map[string][]byte{"a": noise(1, 9*object.PageBytes)}
+	b := agent{a.Repository, "other"}
+	first := b.round(t, 1, images)
+	running := b.begin(t, 2)
+	broken.packs.Store(first.Packs[0], true)
+	doubting := a.begin(t, 3)
+	if res := b.end(t, running, images); res.NewPacks > 0 {
+		t.Error("the round that was running has lost its pack")
+	}
+	if res := a.end(t, doubting, images); slices.Contains(res.Packs, first.Packs[0]) {
+		t.Error("the other round relies on it")
+	}
 }

@@ -3,8 +3,6 @@ package repository
 import (
 	"context"
 	"fmt"
-	"strconv"
-	"strings"
 
 	"fermata/imageio/catalog"
 	"fermata/imageio/manifest"
@@ -66,13 +64,12 @@ func (r *Repository) NewPartReader(packs []string, checkpoint string) (*Reader, 
 	if err != nil || checkpoint == "" {
 		return rd, err
 	}
-	cluster, digits, _ := strings.Cut(checkpoint, "@")
-	epoch, err := strconv.ParseUint(digits, 10, 64)
-	if err != nil || manifest.ValidCluster(cluster) != nil {
+	e, ok := manifest.ParseRound(checkpoint)
+	if !ok {
 		return nil, fmt.Errorf("%q names no checkpoint", checkpoint)
 	}
 	rd.objects.Widen(func() ([]string, error) {
-		rec, err := r.ReadOutcome(manifest.Round{Cluster: cluster, Epoch: epoch})
+		rec, err := r.ReadOutcome(e)
 		if catalog.IsOutage(err) {
 			return nil, err
 		}

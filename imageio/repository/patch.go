@@ -97,7 +97,7 @@ func (p *put) reuse(wk *worker, part extent.Extent, old []object.ID) (rest exten
 
 // rely reports whether a page need not be stored again, and notes which pack holds it.
 func (p *put) rely(wk *worker, id object.ID) bool {
-	loc, known := p.w.r.index.Lookup(id)
+	loc, known := p.w.lookUp(id)
 	if known {
 		wk.use(loc.Pack)
 		wk.holders.addPack(loc.Pack)

@@ -92,11 +92,13 @@ type pendingRun struct {
 //
 // take looks in the index while it holds the lock: finalise adds objects to the index
 // before it removes them here, so each object is always in one of the two.
-func (p *pendingSet) take(id object.ID, run *pendingRun, x *index.Index) (store bool, at *pendingRun, ordinal uint32) {
+func (p *pendingSet) take(
+	id object.ID, run *pendingRun, lookUp func(object.ID) (index.Location, bool),
+) (store bool, at *pendingRun, ordinal uint32) {
 	s := &p.shards[id[0]]
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if loc, known := x.Lookup(id); known {
+	if loc, known := lookUp(id); known {
 		return false, nil, loc.Pack
 	}
 	s.makeRoom()

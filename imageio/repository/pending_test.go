@@ -19,7 +19,7 @@ func TestPendingSet_IsAMap(t *testing.T) {
 		})
 		for _, id := range rapid.SliceOfN(ids, 100, 200).Draw(t, "ids") {
 			run := &pendingRun{}
-			store, at, _ := set.take(id, run, empty)
+			store, at, _ := set.take(id, run, empty.Lookup)
 			switch was := model[id]; {
 			case was == nil && store && at == run:
 				model[id] = run

@@ -115,7 +115,7 @@ func (w *Writer) PutBytes(ctx context.Context, data []byte) (Ref, error) {
 // Has reports whether the repository has an object. If so, the round relies on it from then
 // on, and Finish claims its pack.
 func (w *Writer) Has(ctx context.Context, id object.ID) (bool, error) {
-	loc, known := w.r.index.Lookup(id)
+	loc, known := w.lookUp(id)
 	if !known {
 		return false, nil
 	}

@@ -104,7 +104,7 @@ func (w *Writer) Refer(bases []basefile.Known) {
 		f := referredFile{b, make([]referredPart, len(b.Table.Parts))}
 		packs := w.r.references.of(b.File, w.r.index)
 		for i, p := range b.Table.Parts {
-			if id, ok := packs[p.Number]; ok {
+			if id, ok := packs[p.Number]; ok && !w.doubtful[w.r.index.Add(id, nil)] {
 				f.parts[i].ordinal = w.r.index.Add(id, nil)
 			} else {
 				f.parts[i].run = &pendingRun{}

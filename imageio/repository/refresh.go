@@ -87,10 +87,7 @@ func (r *Repository) Load(ctx context.Context, packs []string) error {
 	if err != nil {
 		return fmt.Errorf("load packs: %w", err)
 	}
-	wanted := map[pack.ID]bool{}
-	for _, id := range ids {
-		wanted[id] = true
-	}
+	wanted := setOf(ids)
 	known := slices.DeleteFunc(slices.Clone(ids), func(id pack.ID) bool { return !r.index.Has(id) })
 	usable, absent, err := r.sift(ctx, slices.DeleteFunc(ids, r.index.Has))
 	var successors []pack.ID
@@ -130,7 +127,7 @@ func (r *Repository) sift(ctx context.Context, ids []pack.ID) (usable, absent []
 		}
 	}
 	r.room.stocks.remove(unfit)
-	r.index.Remove(append(unfit, absent...))
+	r.index.Drop(append(unfit, absent...))
 	return usable, absent, nil
 }
 
@@ -146,7 +143,7 @@ func (r *Repository) successors(ctx context.Context, absent []pack.ID, named map
 	if err != nil {
 		return nil, err
 	}
-	r.room.stocks.remove(slices.DeleteFunc(absent, func(id pack.ID) bool { return now[id] == id }))
+	r.room.stocks.follow(absent, now)
 	moved := map[pack.ID]bool{}
 	for id, to := range now {
 		if to != id {
@@ -163,17 +160,14 @@ func (r *Repository) learnOwn(ctx context.Context, ids []pack.ID) error {
 	if err := r.learn(ctx, lacking()); err != nil || !r.room.anyDeclined(lacking()) {
 		return err
 	}
-	spares := map[pack.ID]bool{}
-	for _, id := range r.spares() {
-		spares[id] = true
-	}
+	spares := setOf(r.spares())
 	for _, id := range ids {
 		delete(spares, id)
 	}
 	if len(spares) == 0 {
 		return nil
 	}
-	r.index.Remove(idsOf(spares))
+	r.index.Drop(idsOf(spares))
 	return r.learn(ctx, lacking())
 }
 

@@ -45,21 +45,29 @@ func (r *Repository) spares() []pack.ID {
 
 func (r *Repository) trimSpares() {
 	if ids := r.spares(); len(ids) > mostSpares {
-		r.index.Remove(ids[mostSpares:])
+		r.index.Drop(ids[mostSpares:])
 	}
 }
 
-// checkOthers takes all packs out of the index that are not known to be usable. Their stocks keep them.
-func (r *Repository) checkOthers(ctx context.Context, checked map[pack.ID]bool) {
+// checkOthers checks the packs in the index besides some that are known to be usable. It takes out those that are not,
+// but their stocks keep them. It returns the ordinals of those that it could not check, if another round may be building
+// on them.
+func (r *Repository) checkOthers(ctx context.Context, checked map[pack.ID]bool) (doubtful map[uint32]bool) {
 	ids := slices.DeleteFunc(r.index.Packs(), func(id pack.ID) bool { return checked[id] })
-	found, _ := r.hasty(ctx).Packs.Inspect(ctx, ids) // what it has not reached is not usable
-	var doubtful []pack.ID
+	found, _ := r.hasty(ctx).Packs.Inspect(ctx, ids) // each Condition says how far it has got
+	var unfit []pack.ID
+	doubtful = map[uint32]bool{}
 	for i, id := range ids {
-		if !found[i].Usable || isOlder(found[i], r.cfg.MaxPackAge) {
-			doubtful = append(doubtful, id)
+		switch ordinal, known := r.index.Ordinal(id); {
+		case found[i].Usable && !isOlder(found[i], r.cfg.MaxPackAge):
+		case known && !found[i].Absent && !found[i].Marked && r.room.stocks.has(id):
+			doubtful[ordinal] = true
+		default:
+			unfit = append(unfit, id)
 		}
 	}
-	r.index.Remove(doubtful)
+	r.index.Drop(unfit)
+	return doubtful
 }
 
 // Sample adds packs to the index as far as they can be read at once. They may leave it again at the next Begin.

@@ -64,6 +64,21 @@ func (s *stocks) remove(ids []pack.ID) {
 	}
 }
 
+// follow replaces packs in all stocks by those that they have become, if any.
+func (s *stocks) follow(ids []pack.ID, now map[pack.ID]pack.ID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, own := range s.all {
+		for _, id := range ids {
+			_, had := own.packs[id]
+			delete(own.packs, id)
+			if to, exists := now[id]; had && exists {
+				own.packs[to] = true
+			}
+		}
+	}
+}
+
 // has reports whether any stock has a pack.
 func (s *stocks) has(id pack.ID) bool {
 	s.mu.Lock()
@@ -81,6 +96,16 @@ func (s *stocks) has(id pack.ID) bool {
 func (r *Repository) Expect(h Holder, packs []string) error {
 	ids, err := stableIDs(packs)
 	r.room.stocks.add(h, true, ids...)
+	return err
+}
+
+// ExpectOnly is like Expect, but the packs replace those of earlier checkpoints.
+func (r *Repository) ExpectOnly(h Holder, packs []string) error {
+	ids, err := stableIDs(packs)
+	r.room.stocks.with(h, func(own *stock) {
+		maps.DeleteFunc(own.packs, func(_ pack.ID, named bool) bool { return named })
+		maps.Copy(own.packs, setOf(ids))
+	})
 	return err
 }
 
@@ -124,3 +149,11 @@ func namesOf(ids []pack.ID) []string {
 }
 
 func idsOf(set map[pack.ID]bool) []pack.ID { return slices.Collect(maps.Keys(set)) }
+
+func setOf(ids []pack.ID) map[pack.ID]bool {
+	set := make(map[pack.ID]bool, len(ids))
+	for _, id := range ids {
+		set[id] = true
+	}
+	return set
+}

@@ -214,7 +214,7 @@ func (w *Writer) put(wk *worker, kind object.Kind, id object.ID, data []byte) er
 
 // take reports whether an object must be stored in run, and notes which pack or run holds it.
 func (w *Writer) take(wk *worker, id object.ID, run *pendingRun) (store bool) {
-	store, at, ordinal := w.pending.take(id, run, w.r.index)
+	store, at, ordinal := w.pending.take(id, run, w.lookUp)
 	if at != nil {
 		wk.holders.addRun(at)
 		return store

@@ -43,9 +43,10 @@ type Writer struct {
 	referred []referredFile // see Refer
 
 	// Only Begin and Finish change these.
-	safe   map[pack.ID]bool // old packs that Begin has protected
-	claims []string         // see catalog.NewClaim
-	needed []pack.ID        // Result.Packs
+	safe     map[pack.ID]bool // old packs that Begin has protected; nil without Begin
+	doubtful map[uint32]bool  // ordinals of packs in the index that Begin could not check
+	claims   []string         // see catalog.NewClaim
+	needed   []pack.ID        // Result.Packs
 
 	// workers holds the idle workers. A goroutine that takes one owns it until it puts the
 	// worker back.
@@ -86,8 +87,8 @@ type Result struct {
 	NewUniqueBytes uint64
 	// NewPacks is the number of new packs in Packs.
 	NewPacks int
-	// Witnesses are a few of Packs. If the coordinator finds these, it sees the same repository as the Writer; see
-	// CommitChecking.
+	// Witnesses are a few of Packs, after Begin. If the coordinator finds these, it sees the same repository as the
+	// Writer, which has protected all; see CommitChecking.
 	Witnesses []string
 }
 
@@ -109,7 +110,6 @@ func (r *Repository) NewWriter(cfg WriterConfig) (*Writer, error) {
 		own:     map[pack.ID]uint32{},
 
 		included: map[Ref]tree.PackSet{},
-		safe:     map[pack.ID]bool{},
 	}
 	w.finalising.SetLimit(maxFinalising)
 	for range r.cfg.Workers {
@@ -213,16 +213,25 @@ func (w *Writer) result(ctx context.Context, used map[uint32]struct{}) (Result, 
 	}
 	w.mu.Unlock()
 	old := idsOf(relied)
-	if err := w.protect(ctx, old); err != nil {
+	w.needed = slices.Concat(fresh, old)
+	exposed := old
+	if w.safe != nil { // the commit will not look for the new ones, which a repair may have replaced
+		exposed, res.Witnesses = w.needed, witnessesOf(fresh, old)
+	}
+	if err := w.protect(ctx, exposed); err != nil {
 		return Result{}, err
 	}
-	w.stock(old...)
-	w.needed = slices.Concat(fresh, old)
-	if len(w.needed) > 0 {
-		res.Packs, res.Witnesses = namesOf(w.needed), witnessesOf(fresh, old)
+	if w.stock(old...); len(w.needed) > 0 {
+		res.Packs = namesOf(w.needed)
 	}
 	w.settleImages()
 	return res, nil
+}
+
+// lookUp finds an object on which the round may rely.
+func (w *Writer) lookUp(id object.ID) (index.Location, bool) {
+	loc, known := w.r.index.Lookup(id)
+	return loc, known && !w.doubtful[loc.Pack]
 }
 
 // stock lets the next round of the same guests build on packs, even if this one is aborted.

@@ -46,6 +46,8 @@ type Cluster struct {
 	// coordinators.
 	RetiredStores []uint64 `json:"retired_stores,omitempty"`
 	Epoch         uint64   `json:"epoch"` // epoch in which the cluster's present incarnation began
+	// From is the checkpoint from which that incarnation was restored, as CLUSTER@EPOCH. It may be empty.
+	From string `json:"from,omitempty"`
 	// Released is set just before the cluster's guests run for the first time.
 	Released bool              `json:"released"`
 	Peers    map[string]string `json:"peers"` // node -> fabric address

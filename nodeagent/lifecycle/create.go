@@ -269,6 +269,9 @@ func (k *Keeper) beginIncarnation(ctx context.Context, c *guest.Cluster, req *ap
 	k.Faults.End(ctx, c, nil) // of guests that have all been lost
 	err = c.Update(func(rec *journal.Cluster) {
 		rec.Epoch, rec.Released, rec.Fencing = req.Epoch, false, policy
+		if rec.From = ""; len(req.Images) > 0 {
+			rec.From = req.Images[0].GetCheckpoint()
+		}
 		rec.Peers, rec.Cards = map[string]string{}, map[string][]journal.Card{}
 		for _, p := range req.Peers {
 			rec.Peers[p.Node] = p.FabricAddress

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"time"
 
 	"fermata/imageio/baseimage"
 	"fermata/imageio/object"
@@ -84,6 +85,9 @@ func (s *session) findBases(ctx context.Context) {
 	}
 }
 
+// imagePatience is how long a round waits for a file of an image that may be somebody else's.
+const imagePatience = time.Second
+
 // loadEqualImages adds the packs of the repository's base images with some content to the index, whatever their names.
 // It reports whether there are any.
 func (s *session) loadEqualImages(ctx context.Context, ref repository.Ref) (found bool) {
@@ -91,9 +95,10 @@ func (s *session) loadEqualImages(ctx context.Context, ref repository.Ref) (foun
 	if err != nil {
 		return false
 	}
-	names, _ := repo.ImageNames() // without them, the node's copy has to do
+	catalog := repo.Within(ctx, imagePatience)
+	names, _ := catalog.ImageNames() // without them, the node's copy has to do
 	for _, name := range names {
-		if img, err := baseimage.Find(ctx, repo, name); err == nil && img.Ref == ref {
+		if img, err := baseimage.Find(ctx, catalog, name); err == nil && img.Ref == ref {
 			found = repo.Load(ctx, img.Manifest.Packs) == nil || found
 		}
 	}

@@ -132,7 +132,11 @@ func (n *Node) Recover() error {
 		if len(c.Residents()) == 0 {
 			continue
 		}
-		takeOver := func(_ context.Context, chain *pages.Chain) { chain.TakenOver = true }
+		was := pages.TakenOver{Since: c.Record().Epoch, From: c.Record().From}
+		for _, g := range c.Residents() {
+			was.Guests = append(was.Guests, g.Spec.Name)
+		}
+		takeOver := func(_ context.Context, chain *pages.Chain) { chain.TakeOver(was) }
 		if err := n.start(c, records[c.Name], takeOver); err != nil {
 			return err
 		}

@@ -9,7 +9,6 @@ import (
 	"fermata/imageio/manifest"
 	"fermata/imageio/object"
 	"fermata/imageio/repository"
-	"fermata/imageio/tree"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
@@ -89,9 +88,8 @@ func (s *Store) drain(ctx context.Context, req *api.DrainPartRequest, meter *sto
 	d := &drain{repo: repo, stored: Stable{Epoch: e.Epoch, Images: map[Object]*repository.Image{}}}
 	if p.GetNode() == s.cfg.Node {
 		d.known = s.stableOf(e.Cluster)
-	} else {
-		defer repo.Leave(repository.Holder{Cluster: e.Cluster, Node: p.GetNode()})
 	}
+	defer s.leaveUnlessRunning(repo, repository.Holder{Cluster: e.Cluster, Node: p.GetNode()})
 	if err := d.open(ctx, e, req.GetBase(), image); err != nil {
 		return nil, err
 	}
@@ -108,6 +106,15 @@ func (s *Store) drain(ctx context.Context, req *api.DrainPartRequest, meter *sto
 	return image, failpoint.Inject(ctx, failpoint.AgentAfterDrainPart)
 }
 
+// leaveUnlessRunning spares later rounds the packs of guests that are not on this node.
+func (s *Store) leaveUnlessRunning(repo *repository.Repository, h repository.Holder) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, runs := s.stable[h.Cluster]; !runs || h.Node != s.cfg.Node {
+		repo.Leave(h)
+	}
+}
+
 func (d *drain) open(ctx context.Context, e manifest.Round, base uint64, image *api.NodeImage) (err error) {
 	if d.base, err = d.repo.Manifest(ctx, e.Cluster, base); errors.Is(err, repository.ErrNotFound) {
 		return fault.Wrap(fault.Corrupt, err, "the stable checkpoint on which it builds")
@@ -117,16 +124,12 @@ func (d *drain) open(ctx context.Context, e manifest.Round, base uint64, image *
 	if d.reader, err = d.repo.NewGuidedReader(slices.Concat(image.GetPacks(), d.base.Packs)); err != nil {
 		return err
 	}
-	var guides []string
-	for _, g := range d.base.Guests {
-		if slices.ContainsFunc(image.GetGuests(), func(own *api.GuestImage) bool { return own.GetGuest() == g.Name }) {
-			guides = append(guides, repository.GuidesOf(g)...)
-		}
+	var guests []string
+	for _, g := range image.GetGuests() {
+		guests = append(guests, g.GetGuest())
 	}
-	holder := repository.Holder{Cluster: e.Cluster, Node: image.GetNode()}
-	d.repo.Leave(holder) // the base replaces all earlier checkpoints
-	packs := slices.Concat(image.GetPacks(), tree.ListOf(d.base.Packs).Holding(guides))
-	if err := d.repo.Expect(holder, packs); err != nil {
+	packs := slices.Concat(image.GetPacks(), repository.PacksOfGuests(d.base, guests))
+	if err := d.repo.ExpectOnly(repository.Holder{Cluster: e.Cluster, Node: image.GetNode()}, packs); err != nil {
 		return err
 	}
 	d.writer, err = d.repo.Begin(ctx, repository.WriterConfig{Cluster: e.Cluster, Epoch: e.Epoch, Node: image.GetNode()})

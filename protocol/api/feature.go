@@ -12,6 +12,7 @@ const (
 	FeatureHooks          = "hooks"           // GuestSpec.hooks
 	FeatureLazyMemory     = "lazy-memory"     // memory, in_place, share_memory and new_generation of CreateGuestsRequest
 	FeatureMembersDigest  = "members-digest"  // PrepareRoundRequest.members_sha256
+	FeatureOwnPacks       = "own-packs"       // CreateGuestsRequest.more_packs_in
 	FeaturePoweredOff     = "powered-off"     // GuestImage.powered_off and PrepareRoundRequest.leaves_out
 	FeatureSignedFrames   = "signed-frames"   // no field: its links name the sender of a frame with a foreign source
 	FeatureTakeBack       = "take-back"       // no field: its rounds take back packs that a sweep has condemned
@@ -27,7 +28,7 @@ func Features() []string {
 		FeatureBench, FeatureBoot,
 		FeatureDiskKinds, FeatureFencing, FeatureGateway, FeatureHooks, FeatureMembersDigest,
 		FeaturePoweredOff, FeatureTakeBack, FeatureTopology, FeatureTrickle, FeatureWatchdogDevice,
-		FeatureLazyMemory, FeatureFaults, FeatureUserDataParts, FeatureFinal, FeatureSignedFrames,
+		FeatureLazyMemory, FeatureFaults, FeatureUserDataParts, FeatureFinal, FeatureSignedFrames, FeatureOwnPacks,
 	}
 }
 

@@ -32,12 +32,11 @@ type Chain struct {
 	Durable func(epoch uint64)
 	// Open returns the repository, whose operations end with ctx.
 	Open func(ctx context.Context) (*repository.Repository, error)
-	// TakenOver says that an earlier agent has run the guests. The first direct round resets it.
-	TakenOver bool
 
-	restored []string // packs from which the guests were made, until the first direct round
-	last     *Round   // that has begun last; may be nil
-	search   *search  // nil unless guests were restored, and no direct round has begun since
+	takenOver *TakenOver // nil unless an earlier agent has run the guests, and no direct round has begun since
+	restored  []string   // packs from which the guests were made, until the first direct round
+	last      *Round     // that has begun last; may be nil
+	search    *search    // nil unless guests were restored, and no direct round has begun since
 
 	// Only Commit changes these:
 	kept   uint64    // epoch of the last round that was committed; 0: none

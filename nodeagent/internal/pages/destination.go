@@ -30,15 +30,17 @@ func (c *Chain) toRepository(ctx context.Context, repo *repository.Repository, e
 	if err := c.awaitSearch(ctx); err != nil {
 		return destination{}, err
 	}
-	if c.TakenOver {
-		if err := repo.ExpectPrevious(manifest.Round{Cluster: c.Cluster, Epoch: epoch}, c.Node); err != nil {
+	if c.takenOver != nil {
+		packs, err := c.takenOver.packs(repo, manifest.Round{Cluster: c.Cluster, Epoch: epoch})
+		if err != nil {
 			return destination{}, fmt.Errorf("find the last checkpoint: %w", err)
 		}
+		c.restored = packs
 	}
 	if err := repo.Expect(c.holder(), c.restored); err != nil {
 		return destination{}, err
 	}
-	c.TakenOver, c.restored = false, nil
+	c.takenOver, c.restored = nil, nil
 	w, err := repo.Begin(ctx, c.writerOf(epoch))
 	if err != nil {
 		return destination{}, err

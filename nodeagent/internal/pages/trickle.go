@@ -7,7 +7,6 @@ import (
 	"math"
 	"sync"
 
-	"fermata/imageio/manifest"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/capture"
 	"fermata/protocol/fault"
@@ -97,7 +96,7 @@ func (t *Trickle) Store(
 ) (backlog int64, err error) {
 	return t.alone(func() error {
 		if t.epoch != to.Epoch {
-			if err := repo.RefreshFor(ctx, manifest.Round{Cluster: to.Cluster, Epoch: to.Epoch}); err != nil {
+			if err := repo.Update(ctx, repository.Holder{Cluster: to.Cluster, Node: to.Node}); err != nil {
 				return err
 			}
 			for _, g := range t.guests {
