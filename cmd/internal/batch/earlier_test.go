@@ -32,7 +32,7 @@ func TestSteps_NoticeThatTheScriptHasDestroyedEarlierResults(t *testing.T) {
 				must(t, exec.CommandContext(t.Context(), "sh", "-c", before).Run())
 				r := attemptOf(t, "7", restarts, io.Discard)
 				r.env.Stderr, r.script.Command = &said, []string{command}
-				r.steps = &steps{batchScript: batchScript{dir: ".", restarts: restarts, order: order.Fixed}}
+				r.steps = &steps{batchScript: batchScript{dir: ".", restarts: restarts, order: order.Script{Kind: order.Fixed}}}
 				e, err := r.enterStep(t.Context())
 				must(t, err)
 				return r, e

@@ -105,7 +105,7 @@ func stepsOf(job slurm.Job, script slurm.Script) *steps {
 		s.order = order.Of(pid)
 	}
 	if os.Getenv(order.Variable) != "" {
-		s.order = max(s.order, order.Distinct)
+		s.order.Kind = max(s.order.Kind, order.Distinct)
 	}
 	if unix.Access(s.dir, unix.W_OK|unix.X_OK) != nil {
 		s.dir = "."

@@ -39,7 +39,7 @@ type batchScript struct {
 	restarts int
 	process  string // tells it from the script of an earlier job with its ID; empty: unknown
 	replaced bool   // by this process, so no step follows
-	order    order.Kind
+	order    order.Script
 	// known returns the IDs of all jobs of the user that may still run. It is nil if that cannot be found out.
 	known func(context.Context) ([]string, error)
 }
@@ -131,10 +131,14 @@ func (s *steps) isFutile() bool {
 	return true
 }
 
-// isSpent reports whether the job has been requeued again after an attempt that had nothing left to run. Then the
-// script is taken to requeue itself, to have its commands run once more.
+// isSpent reports whether the script has requeued the job to have its commands run once more. If it does not show that,
+// it is taken to when the job has been requeued again after an attempt that had nothing left to run.
 func (s *steps) isSpent() bool {
-	return len(s.all) > 0 && s.all[len(s.all)-1].Repeated &&
+	if len(s.all) == 0 {
+		return false
+	}
+	last := s.all[len(s.all)-1]
+	return (last.Repeated || len(s.all) == s.order.RequeuesAfter && last.Status == 0) &&
 		!slices.ContainsFunc(s.all, func(e step) bool { return !e.Ended || e.Attempt == s.restarts })
 }
 

@@ -13,7 +13,8 @@ import (
 // callStep runs a step in an attempt, and returns how it was found. A new one ends as told.
 func callStep(t *testing.T, restarts int, command string, end step) (step, error) {
 	r := attemptOf(t, "7", restarts, io.Discard)
-	r.script.Command, r.steps = []string{command}, &steps{batchScript: batchScript{dir: ".", restarts: restarts, order: order.Distinct}}
+	r.script.Command = []string{command}
+	r.steps = &steps{batchScript: batchScript{dir: ".", restarts: restarts, order: order.Script{Kind: order.Distinct}}}
 	e, err := r.enterStep(t.Context())
 	if err == nil && !e.Ended {
 		r.leaveStep(end)
@@ -62,6 +63,23 @@ func TestSteps_OfAScriptThatRequeuesItselfRunAgain(t *testing.T) {
 	for restarts, want := range []bool{false, true, false, true} {
 		if e, err := callStep(t, restarts, "chunk", step{Ended: true}); err != nil || e.Ended != want {
 			t.Errorf("attempt %d: ended: %t, %v", restarts, e.Ended, err)
+		}
+	}
+}
+
+func TestSteps_RunAgainOnceTheScriptHasComeToItsOwnRequeue(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, c := range []struct {
+		restarts int
+		command  string
+		repeated bool
+	}{{0, "a", false}, {1, "a", true}, {1, "b", false}, {2, "a", false}, {2, "b", false}, {3, "a", false}} {
+		r := attemptOf(t, "7", c.restarts, io.Discard)
+		r.script.Command, r.steps = []string{c.command}, &steps{batchScript: batchScript{dir: ".", restarts: c.restarts}}
+		r.steps.order = order.Script{Kind: order.Fixed, RequeuesAfter: 2}
+		e, err := r.enterStep(t.Context())
+		if r.leaveStep(step{Ended: true}); err != nil || e.Ended != c.repeated {
+			t.Errorf("%+v: ended: %t, %v", c, e.Ended, err)
 		}
 	}
 }

@@ -26,7 +26,7 @@ func (e step) distance(c signature, names []string) (n int) {
 // doubt returns an error if a call that has been matched with a finished step may be another one.
 func (s *steps) doubt(c signature, at int, varies []string) error {
 	e := s.all[at]
-	if !e.Ended || s.order == order.Fixed {
+	if !e.Ended || s.order.Kind == order.Fixed {
 		return nil
 	}
 	isDue := func(l step) bool { return !l.Ended && l.Attempt != s.restarts }
@@ -34,7 +34,7 @@ func (s *steps) doubt(c signature, at int, varies []string) error {
 		return l.What == e.What && l.distance(c, varies) <= e.distance(c, varies)
 	})
 	// A script does not skip an unfinished step. Behind that, the call may be one that no attempt has made yet.
-	isNamed := s.order == order.Distinct || len(varies) > 0 && e.distance(c, varies) == 0
+	isNamed := s.order.Kind == order.Distinct || len(varies) > 0 && e.distance(c, varies) == 0
 	due := slices.IndexFunc(s.all[at+1:], isDue)
 	if !hasTwin && (due >= 0 || isNamed) {
 		return nil
@@ -55,5 +55,5 @@ func (s *steps) isFirstTwin() bool {
 			twins++
 		}
 	}
-	return twins == 1 && s.order != order.Fixed
+	return twins == 1 && s.order.Kind != order.Fixed
 }

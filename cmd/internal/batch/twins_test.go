@@ -40,7 +40,8 @@ func TestSteps_ThatLookTheSameAreNeverConfused(t *testing.T) {
 					t.Setenv(c.variable, fmt.Sprint(turn))
 				}
 				r := attemptOf(t, "7", restarts, &said)
-				r.env.Stderr, r.steps = &said, &steps{batchScript: batchScript{dir: ".", restarts: restarts, order: c.order}}
+				r.env.Stderr = &said
+				r.steps = &steps{batchScript: batchScript{dir: ".", restarts: restarts, order: order.Script{Kind: c.order}}}
 				_, err := r.enterStep(t.Context())
 				if err == nil {
 					r.leaveStep(end)

@@ -15,7 +15,14 @@ import (
 	"github.com/prometheus/procfs"
 )
 
-// Kind is what is known about the calls of a script. A greater one promises more.
+// Script is what a batch script shows about one of its calls. The zero value promises nothing.
+type Script struct {
+	Kind Kind
+	// RequeuesAfter is the number of calls after which the script requeues its own job to make them again, or 0.
+	RequeuesAfter int
+}
+
+// Kind is what is known about the calls of a script that may look the same. A greater one promises more.
 type Kind int
 
 const (
@@ -35,31 +42,31 @@ const maxScript = 4 << 20
 
 var shells = []string{"sh", "bash", "dash", "ksh", "zsh"}
 
-// Of returns the kind of the script that a process runs. That process must have started this one, directly or through
-// subshells and wrappers such as time. Otherwise another program decides on the calls, and the result is Open.
-func Of(pid int) Kind {
+// Of reads the script that a process runs. That process must have started this one, directly or through
+// subshells and wrappers such as time. Otherwise another program decides on the calls.
+func Of(pid int) Script {
 	words, _ := commandOf(pid)
 	if len(words) == 0 || !slices.Contains(shells, filepath.Base(words[0])) {
-		return Open
+		return Script{}
 	}
 	for at := os.Getppid(); at != pid; {
 		between, parent := commandOf(at)
 		isWrapper := len(between) > len(os.Args) && slices.Equal(between[len(between)-len(os.Args):], os.Args)
 		if !isWrapper && !slices.Equal(between, words) {
-			return Open
+			return Script{}
 		}
 		at = parent
 	}
 	name := slices.IndexFunc(words[1:], func(word string) bool { return !strings.HasPrefix(word, "-") }) + 1
 	if name == 0 || !filepath.IsAbs(words[name]) {
-		return Open
+		return Script{}
 	}
 	f, err := os.Open(words[name])
 	if err != nil {
-		return Open
+		return Script{}
 	}
 	defer func() { _ = f.Close() }() // only read
-	return Read(io.LimitReader(f, maxScript))
+	return Read(io.LimitReader(f, maxScript), os.Args[1:])
 }
 
 // commandOf returns the command line and the parent of a process, or nothing.

@@ -9,59 +9,106 @@ import (
 	"mvdan.cc/sh/v3/syntax"
 )
 
+// wrappers are programs that run the rest of their command line once, whatever has happened before.
+var wrappers = []string{"command", "env", "exec", "ionice", "nice", "nohup", "numactl", "stdbuf", "taskset", "time", "timeout"}
+
 // script is what Read has gathered.
 type script struct {
+	file      *syntax.File
 	functions map[string]*syntax.Stmt
 	assigned  map[string][]*syntax.Word // the values of variables; nil stands for one that is computed
 	calls     []call
+	requeues  bool // it does so in its normal course, and not only on a signal
 }
 
 // call is a command that may start Fermata.
 type call struct {
-	text      string
+	words     []string // those of its arguments that are literal
+	text      string   // all that a step is recognised by
 	skippable bool
+	looped    bool
 	repeats   bool // a loop may make it twice with the same words
+	leaves    bool // a later command may end its loop early
 }
 
 // place says where in the script a command is.
 type place struct {
 	skippable bool
 	loops     []syntax.Node
+	scopes    []scope // of the function, subshells and loops around it
 	functions []string
 }
 
-// Read returns the kind of a shell script.
-func Read(text io.Reader) Kind {
+// scope is a part of a script that some commands jump out of, or to the end of.
+type scope struct {
+	node  syntax.Node
+	jumps []string
+}
+
+func (p place) within(node syntax.Node, jumps ...string) place {
+	p.scopes = append(slices.Clip(p.scopes), scope{node, jumps})
+	return p
+}
+
+func (p place) inLoop(loop syntax.Node, skippable bool) place {
+	p.skippable, p.loops = p.skippable || skippable, append(slices.Clip(p.loops), loop)
+	return p.within(loop, "continue", "break")
+}
+
+// Read returns what a shell script shows about a call of Fermata with some arguments.
+func Read(text io.Reader, args []string) Script {
 	file, err := syntax.NewParser().Parse(text, "")
 	if err != nil {
-		return Open
+		return Script{}
 	}
-	s := script{functions: map[string]*syntax.Stmt{}, assigned: assignments(file)}
+	s := script{file: file, functions: map[string]*syntax.Stmt{}, assigned: assignments(file)}
 	s.walk(file, place{})
-	if len(s.calls) == 0 { // they are in another file
+	found := Script{Kind: s.kindOf(args)}
+	if !s.requeues {
+		return found
+	}
+	if slices.ContainsFunc(s.calls, func(c call) bool { return c.looped || c.skippable }) {
+		return Script{} // nothing shows whether it has come to its end
+	}
+	found.RequeuesAfter = len(s.calls)
+	return found
+}
+
+// kindOf returns the kind of all calls that may have some arguments.
+func (s *script) kindOf(args []string) Kind {
+	like := slices.DeleteFunc(slices.Clone(s.calls), func(c call) bool { return !isAmong(c.words, args) })
+	if len(like) == 0 { // the call is in another file
 		return Open
 	}
 	kind, seen := Fixed, map[string]int{}
-	for _, c := range s.calls {
+	for _, c := range like {
 		seen[c.text]++
 	}
-	for _, c := range s.calls {
-		if c.skippable && (c.repeats || seen[c.text] > 1) {
+	for _, c := range like {
+		skippable := c.skippable || c.leaves && seen[c.text] > 1
+		if skippable && (c.repeats || seen[c.text] > 1) {
 			return Open
-		} else if c.skippable {
+		} else if skippable {
 			kind = Distinct
 		}
 	}
 	return kind
 }
 
+// isAmong reports whether some words occur in the same order among others.
+func isAmong(words, others []string) bool {
+	for _, other := range others {
+		if len(words) > 0 && words[0] == other {
+			words = words[1:]
+		}
+	}
+	return len(words) == 0
+}
+
 // walk gathers the calls below a node.
 func (s *script) walk(top syntax.Node, at place) {
 	maybe := at
 	maybe.skippable = true
-	inside := func(loop syntax.Node, skippable bool) place {
-		return place{at.skippable || skippable, append(slices.Clip(at.loops), loop), at.functions}
-	}
 	syntax.Walk(top, func(node syntax.Node) bool {
 		switch n := node.(type) {
 		case *syntax.FuncDecl:
@@ -75,16 +122,21 @@ func (s *script) walk(top syntax.Node, at place) {
 			}
 		case *syntax.CaseItem:
 			s.walkAll(n.Stmts, maybe)
+		case *syntax.Subshell:
+			s.walkAll(n.Stmts, at.within(n, "exit"))
+		case *syntax.CmdSubst:
+			s.walkAll(n.Stmts, at.within(n, "exit"))
 		case *syntax.BinaryCmd:
 			if n.Op != syntax.AndStmt && n.Op != syntax.OrStmt {
-				return true
+				s.walkAll([]*syntax.Stmt{n.X, n.Y}, at.within(n, "exit")) // the parts of a pipeline are subshells
+				break
 			}
 			s.walk(n.X, at)
 			s.walk(n.Y, maybe)
 		case *syntax.WhileClause:
-			s.walkAll(slices.Concat(n.Cond, n.Do), inside(n, true))
+			s.walkAll(slices.Concat(n.Cond, n.Do), at.inLoop(n, true))
 		case *syntax.ForClause:
-			s.walkAll(n.Do, inside(n, !s.isConstant(n.Loop) || runs(n, "continue", "break")))
+			s.walkAll(n.Do, at.inLoop(n, !s.isConstant(n.Loop)))
 		case *syntax.Stmt:
 			if c, ok := n.Cmd.(*syntax.CallExpr); ok && len(c.Args) > 0 {
 				s.command(n, c, at)
@@ -103,21 +155,63 @@ func (s *script) walkAll(all []*syntax.Stmt, at place) {
 	}
 }
 
-// command notes a call, or follows a function.
+// command notes a call or a requeue, or follows a function.
 func (s *script) command(statement *syntax.Stmt, c *syntax.CallExpr, at place) {
+	before, after := at.jumpsAround(c)
+	at.skippable = at.skippable || before || after && len(at.loops) > 1
 	name := c.Args[0].Lit()
 	if body := s.functions[name]; body != nil {
 		if slices.Contains(at.functions, name) {
 			s.calls = append(s.calls, call{skippable: true, repeats: true})
 			return
 		}
-		s.walk(body, place{at.skippable || runs(body, "return"), at.loops, append(slices.Clip(at.functions), name)})
+		at.scopes, at.functions = nil, append(slices.Clip(at.functions), name)
+		s.walk(body, at.within(body, "return"))
 		return
 	}
-	if !s.mayCall(c.Args) {
+	if path.Base(name) == "scontrol" && len(c.Args) > 1 && strings.HasPrefix(c.Args[1].Lit(), "requeue") {
+		s.requeues = true
+	}
+	program := s.programAmong(c.Args)
+	if program < 0 {
 		return
 	}
-	telling := []syntax.Node{&syntax.CallExpr{Args: c.Args}} // what a step is recognised by
+	found := call{
+		skippable: at.skippable || program > 0 && !slices.Contains(wrappers, path.Base(name)),
+		looped:    len(at.loops) > 0, leaves: after,
+	}
+	for _, word := range c.Args[program+1:] {
+		if isLiteral(word) && word.Lit() != "" && !strings.ContainsAny(word.Lit(), `\~{`) {
+			found.words = append(found.words, word.Lit())
+		}
+	}
+	telling := tellingParts(statement, c, program)
+	for _, node := range telling {
+		found.text += textOf(node)
+	}
+	for i, loop := range at.loops {
+		found.repeats = found.repeats || !mentions(slices.Concat(telling, commands(loop, "cd", "pushd")), turning(at.loops[i:]))
+	}
+	s.calls = append(s.calls, found)
+}
+
+// jumpsAround reports whether a jump may pass a command, and whether one behind it may leave a scope early.
+func (p place) jumpsAround(c syntax.Node) (before, after bool) {
+	for _, in := range p.scopes {
+		for _, jump := range commands(in.node, in.jumps...) {
+			if c.Pos().After(jump.Pos()) {
+				before = true
+			} else if !runs(jump, "continue") {
+				after = true
+			}
+		}
+	}
+	return before, after
+}
+
+// tellingParts returns the parts of a call that a step is recognised by.
+func tellingParts(statement *syntax.Stmt, c *syntax.CallExpr, program int) []syntax.Node {
+	telling := []syntax.Node{&syntax.CallExpr{Args: c.Args[program:]}}
 	for _, a := range c.Assigns {
 		if a.Name != nil && a.Name.Value == Variable {
 			telling = append(telling, a)
@@ -128,85 +222,25 @@ func (s *script) command(statement *syntax.Stmt, c *syntax.CallExpr, at place) {
 			telling = append(telling, r.Word)
 		}
 	}
-	repeats := false
-	for i, loop := range at.loops {
-		repeats = repeats || !mentions(slices.Concat(telling, commands(loop, "cd", "pushd")), turning(at.loops[i:]))
-	}
-	var text strings.Builder
-	for _, node := range telling {
-		text.WriteString(textOf(node))
-	}
-	s.calls = append(s.calls, call{text: text.String(), skippable: at.skippable, repeats: repeats})
+	return telling
 }
 
-// turning returns the variables that change with each turn of the first of some nested loops.
-func turning(loops []syntax.Node) (names []string) {
-	var inner map[string][]*syntax.Word
-	if len(loops) > 1 {
-		inner = assignments(loops[1])
-	}
-	for name, values := range assignments(loops[0]) {
-		if len(inner[name]) == 0 && slices.ContainsFunc(values, func(v *syntax.Word) bool { return !isLiteral(v) }) {
-			names = append(names, name)
-		}
-	}
-	return names
-}
-
-// mayCall reports whether a command names Fermata, or is given by a variable that may do so.
-func (s *script) mayCall(words []*syntax.Word) bool {
+// programAmong returns the position of the word of a command that names Fermata or may do so, or -1.
+func (s *script) programAmong(words []*syntax.Word) int {
 	for i, word := range words {
 		isProgram := strings.EqualFold(path.Base(strings.Trim(textOf(word), `"'${}`)), "fermata")
-		if isProgram && i+1 < len(words) {
-			return true
+		if isProgram && i+1 < len(words) && (i == 0 || slices.Contains([]string{"run", "slurm"}, words[i+1].Lit())) {
+			return i
 		}
 		for _, name := range variables(word) {
 			values := s.assigned[name]
 			if i == 0 && len(values) == 0 && !strings.Contains(textOf(word), "/") ||
 				slices.ContainsFunc(values, func(v *syntax.Word) bool {
-					return v == nil && i == 0 || v != nil && strings.Contains(textOf(v), "fermata")
+					return v == nil && i == 0 || v != nil && strings.Contains(strings.Trim(textOf(v), `"'`)+" ", "fermata ")
 				}) {
-				return true
+				return i
 			}
 		}
 	}
-	return false
-}
-
-// isConstant reports whether the head of a loop gives the same turns in each attempt.
-func (s *script) isConstant(head syntax.Node) bool {
-	var own []string
-	if loop, ok := head.(*syntax.CStyleLoop); ok && loop.Init != nil {
-		if init, ok := loop.Init.(*syntax.BinaryArithm); ok {
-			own = append(own, textOf(init.X))
-		}
-	}
-	isSet := func(name string) bool {
-		values := s.assigned[name]
-		return slices.Contains(own, name) || len(values) == 1 && isLiteral(values[0])
-	}
-	_, counts := head.(*syntax.CStyleLoop)
-	for node := range syntax.Preorder(head) {
-		switch n := node.(type) {
-		case *syntax.WordIter:
-			if len(n.Items) == 0 {
-				return false
-			}
-		case *syntax.CallExpr:
-			if len(n.Args) == 0 || n.Args[0].Lit() != "seq" {
-				return false
-			}
-		case *syntax.ParamExp:
-			if n.Param == nil || !isSet(n.Param.Value) {
-				return false
-			}
-		case *syntax.ArithmExp, *syntax.Redirect:
-			return false
-		case *syntax.Lit:
-			if strings.ContainsAny(n.Value, "*?[") || counts && syntax.ValidName(n.Value) && !isSet(n.Value) {
-				return false
-			}
-		}
-	}
-	return true
+	return -1
 }

@@ -55,7 +55,7 @@ func assignments(top syntax.Node) map[string][]*syntax.Word {
 		switch n := node.(type) {
 		case *syntax.Assign:
 			if n.Name != nil && !n.Naked {
-				all[n.Name.Value] = append(all[n.Name.Value], n.Value)
+				all[n.Name.Value] = append(all[n.Name.Value], valueOf(n))
 			}
 		case *syntax.WordIter:
 			computed(n.Name.Value)
@@ -76,4 +76,18 @@ func assignments(top syntax.Node) map[string][]*syntax.Word {
 		}
 	}
 	return all
+}
+
+// valueOf returns the value of an assignment. For an array, that is all its elements in one word.
+func valueOf(a *syntax.Assign) *syntax.Word {
+	if a.Array == nil {
+		return a.Value
+	}
+	joined := &syntax.Word{Parts: []syntax.WordPart{&syntax.Lit{ValuePos: a.Pos(), ValueEnd: a.Pos()}}}
+	for _, element := range a.Array.Elems {
+		if element.Value != nil {
+			joined.Parts = append(append(joined.Parts, element.Value.Parts...), &syntax.Lit{Value: " "})
+		}
+	}
+	return joined
 }
