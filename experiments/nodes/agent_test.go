@@ -562,9 +562,9 @@ func TestAgent_FindsItsGuestsAgain(t *testing.T) {
 	}
 }
 
-// TestAgent_ReplacesItsDataPlane kills a node's data plane while its agent runs. The agent connects
-// the guests to a new one, and no frame is delivered twice.
-func TestAgent_ReplacesItsDataPlane(t *testing.T) {
+// TestLong_Agent_ReplacesItsDataPlane kills a node's data plane while its agent runs. The agent connects
+// the guests to a new one, and no frame is delivered twice. It takes about 1 minute.
+func TestLong_Agent_ReplacesItsDataPlane(t *testing.T) {
 	r := newRig(t, "n1", "n2")
 	where := map[int]string{1: "n1", 2: "n2"}
 	r.create(1, where, nil, nil)

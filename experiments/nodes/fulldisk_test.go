@@ -131,9 +131,9 @@ func TestAgent_FullDisk(t *testing.T) {
 	}
 }
 
-// TestAgent_OverlayQuota lets a guest write until its disk's quota is used up, then restores it
-// from an earlier checkpoint.
-func TestAgent_OverlayQuota(t *testing.T) {
+// TestLong_Agent_OverlayQuota lets a guest write until its disk's quota is used up, then restores it
+// from an earlier checkpoint. It takes about 1 minute.
+func TestLong_Agent_OverlayQuota(t *testing.T) {
 	const quota = 4 << 20
 	r := newRig(t, "n1")
 	base := filepath.Join(t.TempDir(), "base.img")
