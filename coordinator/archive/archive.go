@@ -49,7 +49,7 @@ type Archive struct {
 // system does not answer. It refuses the repository of another installation.
 func Open(ctx context.Context, cfg repository.Config, installation Installation, log hclog.Logger) (*Archive, error) {
 	a := &Archive{dir: cfg.Dir, installation: installation, log: log, garbage: make(chan struct{}, 1)}
-	cfg.LeftBare = a.noteGarbage
+	cfg.LeftBare = a.garbage
 	var err error
 	if a.repo, err = open(ctx, cfg); err != nil {
 		return nil, err

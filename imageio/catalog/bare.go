@@ -125,8 +125,9 @@ func (c *Catalog) abortBare(e manifest.Round) error {
 }
 
 func (c *Catalog) leftBare() {
-	if c.LeftBare != nil {
-		c.LeftBare()
+	select {
+	case c.LeftBare <- struct{}{}:
+	default:
 	}
 }
 

@@ -26,7 +26,7 @@ var (
 //
 // Concurrency: all methods may be called from any goroutine.
 type Catalog struct {
-	LeftBare func() // immutable; unless nil, it is called after each bare tombstone
+	LeftBare chan<- struct{} // immutable; gets a value after each bare tombstone, if it has room
 
 	files *durable.Dir     // immutable
 	packs *packstore.Store // immutable

@@ -33,7 +33,7 @@ type claim struct {
 const Copier = "copy"
 
 // maxClaimBody has room for all packs of a manifest.
-const maxClaimBody = manifest.MaxBodyBytes
+const maxClaimBody = manifest.MaxLargeBodyBytes
 
 func claimKind() frame.Kind {
 	return frame.Kind{Name: "claim", Magic: [8]byte{'F', 'M', 'P', 'C', 'L', 'A', 'I', 'M'}, Version: 1, MaxBody: maxClaimBody}

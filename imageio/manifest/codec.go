@@ -10,9 +10,12 @@ import (
 	"fermata/imageio/frame"
 )
 
-// MaxBodyBytes limits the memory that a manifest can make a reader allocate. That of 10,000 guests with 16 GiB of
+// MaxBodyBytes is the size of the largest manifest that all releases read.
+const MaxBodyBytes = 64 << 20
+
+// MaxLargeBodyBytes limits the memory that a manifest can make a reader allocate. That of 10,000 guests with 16 GiB of
 // data each takes about half of it.
-const MaxBodyBytes = 256 << 20
+const MaxLargeBodyBytes = 256 << 20
 
 const maxTombstoneBody = 16 << 10
 
@@ -22,7 +25,7 @@ const newestVersion = 4
 // manifestKind returns the record of a manifest of the given version. The versions differ only in
 // the kinds of images and guests that they may list.
 func manifestKind(version uint32) frame.Kind {
-	return frame.Kind{Name: "manifest", Magic: [8]byte{'F', 'M', 'M', 'A', 'N', 'I', 'F', 'S'}, Version: version, MaxBody: MaxBodyBytes}
+	return frame.Kind{Name: "manifest", Magic: [8]byte{'F', 'M', 'M', 'A', 'N', 'I', 'F', 'S'}, Version: version, MaxBody: MaxLargeBodyBytes}
 }
 
 // version returns the first version whose readers know all images and guests of m.

@@ -101,8 +101,8 @@ type Config struct {
 	// set striping hints, which the directories below inherit.
 	PrepareDir func(ctx context.Context, dir string) error
 
-	// LeftBare, unless nil, is called when a tombstone had no room. A sweep should follow. It must not block.
-	LeftBare func()
+	// LeftBare gets a value, if it has room for one, when a tombstone had no room. A sweep should follow.
+	LeftBare chan<- struct{}
 
 	// Key encrypts a repository that Create makes. Open needs the same key, or another one
 	// that AddKey has added. Nil: the repository is not encrypted.

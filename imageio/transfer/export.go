@@ -25,7 +25,7 @@ import (
 // An export consists of these frames, in this order. FORMAT.md shows their layout under
 // "Copies and exports".
 func exportKind() frame.Kind {
-	return frame.Kind{Name: "export", Magic: [8]byte{'F', 'M', 'E', 'X', 'P', 'O', 'R', 'T'}, Version: 1, MaxBody: manifest.MaxBodyBytes + frame.Overhead}
+	return frame.Kind{Name: "export", Magic: [8]byte{'F', 'M', 'E', 'X', 'P', 'O', 'R', 'T'}, Version: 1, MaxBody: manifest.MaxLargeBodyBytes + frame.Overhead}
 }
 
 func exportRunKind() frame.Kind {

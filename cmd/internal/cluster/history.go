@@ -44,7 +44,7 @@ The kinds of events:
   guest-exited        a guest has ended; also guest-panicked, guest-hung and
                       guest-powered-off
   guest-reset         a guest has rebooted, or was reset
-  guest-waiting       its lazy memory does not arrive, or its base image cannot be read
+  guest-waiting       its lazy memory or its base image cannot be read
   recovery-needed     a cluster has failed, and you have to decide
   crash-loop          the coordinator has used up its attempts
   recovery-abandoned  it has no checkpoint to recover from

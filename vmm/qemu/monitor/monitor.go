@@ -39,7 +39,7 @@ type Monitor struct {
 	alien  bool             // immutable; somebody else may have given the socket's path to another QEMU
 	resets *resets.Tally    // immutable
 
-	witness outage.Witness
+	witness *outage.Witness
 
 	dialling *semaphore.Weighted // weight 1; held to replace client
 
@@ -60,6 +60,7 @@ type Monitor struct {
 func New(proc *process.Process, socket, log string) *Monitor {
 	return &Monitor{
 		proc: proc, socket: socket, log: log, resets: resets.New(), dialling: semaphore.NewWeighted(1), cues: new(cues),
+		witness: &outage.Witness{},
 	}
 }
 
@@ -233,7 +234,7 @@ func (m *Monitor) Version(ctx context.Context) (qmp.Version, error) {
 func (m *Monitor) Resets() *resets.Tally { return m.resets }
 
 // Witness returns the Witness that gets the events of all connections.
-func (m *Monitor) Witness() *outage.Witness { return &m.witness }
+func (m *Monitor) Witness() *outage.Witness { return m.witness }
 
 // PID returns QEMU's process ID.
 func (m *Monitor) PID() int { return m.proc.PID() }
