@@ -69,8 +69,9 @@ func TestWalk(t *testing.T) {
 // containerSeed is the first one whose guests are containers.
 const containerSeed = "2"
 
-// TestWalk_Container has a script, because a minute has too few steps with Linux to leave them to chance.
-func TestWalk_Container(t *testing.T) {
+// TestLong_Walk_Container has a script, because a minute has too few steps with Linux to leave them to chance.
+// It takes about 1 minute.
+func TestLong_Walk_Container(t *testing.T) {
 	t.Parallel()
 	cfg := prepared(t, "-seed", containerSeed).nth(0)
 	cfg.Script = []plan.Move{{Step: "replace-image", Seed: 1}, {Step: "lose-image"}, {Step: "login"}}
