@@ -226,7 +226,7 @@ func (w *worker) put(ctx context.Context) error {
 }
 
 func putGeneration(ctx context.Context, repo *repository.Repository, epoch uint64, names []string, all []memory, base map[string]*repository.Image) ([]repository.ImageStats, error) {
-	wr, err := repo.NewWriter(repository.WriterConfig{Cluster: clusterName, Epoch: epoch, Node: "n1"})
+	wr, err := repo.Begin(ctx, repository.WriterConfig{Cluster: clusterName, Epoch: epoch, Node: "n1"})
 	if err != nil {
 		return nil, err
 	}
@@ -247,7 +247,11 @@ func putGeneration(ctx context.Context, repo *repository.Repository, epoch uint6
 		return nil, err
 	}
 	m.Packs = res.Packs
-	return stats, repo.Commit(ctx, m)
+	if err := repo.Commit(ctx, m); err != nil {
+		return nil, err
+	}
+	wr.Committed()
+	return stats, nil
 }
 
 // limits returns the processor time of the parts that are necessary to store the first generation,
