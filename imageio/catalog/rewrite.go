@@ -82,7 +82,8 @@ func (c *Catalog) replaceOutcome(e manifest.Round, change func() error, holds fu
 		if err := change(); err != nil {
 			return err
 		}
-		if err := c.removeIfThere(c.tempPath(e, pendingToken)); err != nil {
+		err := c.files.Unguarded().Remove(c.tempPath(e, pendingToken)) // holds finds the repository afterwards
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 		if ok, err := holds(); ok || err != nil {
