@@ -180,10 +180,13 @@ func (t *Tiers) store(ctx context.Context, c store.Cluster, progress func(*api.E
 	t.activities.Store(c.Name, &activity{})
 	defer t.activities.Delete(c.Name)
 	images := make([]*api.NodeImage, len(f.parts))
+	base, _ := t.Archive.Unsuspected(ctx, c.Name, k.Base) // without it, the nodes find out what is wrong
+	inBase := f.baseParts(base)
 	g, gctx := errgroup.WithContext(ctx)
 	for i, p := range f.parts {
 		g.Go(func() (err error) {
-			images[i], err = t.storePart(gctx, p.HeldPart, k.Base, progress)
+			req := &api.DrainPartRequest{Part: p.HeldPart, Base: k.Base, InBase: inBase[i]}
+			images[i], err = t.storePart(gctx, req, progress)
 			return err
 		})
 	}
@@ -220,9 +223,10 @@ func outOfReach(err error) error {
 // storePart asks one holder after the other to store a part.
 //
 // On error: the class is corrupt only if all of them say so.
-func (t *Tiers) storePart(ctx context.Context, p *api.HeldPart, base uint64, progress func(*api.Event)) (
+func (t *Tiers) storePart(ctx context.Context, req *api.DrainPartRequest, progress func(*api.Event)) (
 	*api.NodeImage, error,
 ) {
+	p := req.GetPart()
 	end, err := t.awaitWriter(p.GetPart().GetId().GetCluster(), func() (func(), error) { return t.Rounds.Turn(ctx) })
 	if err != nil {
 		return nil, err
@@ -232,7 +236,7 @@ func (t *Tiers) storePart(ctx context.Context, p *api.HeldPart, base uint64, pro
 	for _, h := range p.GetHolders() {
 		noted := t.noting(p.GetPart().GetId().GetCluster(), progress)
 		image, err := t.follow(ctx, h, stepDrain, noted, func(ctx context.Context, c api.TierClient) (updates, error) {
-			return c.DrainPart(ctx, &api.DrainPartRequest{Part: p, Base: base})
+			return c.DrainPart(ctx, req)
 		})
 		if err == nil && h.GetNode() != p.GetPart().GetNode() {
 			// The part's own node may have stored it as well, and would then build on packs that no manifest names.

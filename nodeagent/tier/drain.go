@@ -60,7 +60,7 @@ func (s *Store) stableOf(cluster string) Stable {
 // drain is the work on one part.
 type drain struct {
 	repo   *repository.Repository
-	base   *manifest.Manifest
+	base   map[Object]repository.Ref // what the stable checkpoint has of the part's guests
 	known  Stable // may be empty
 	reader *repository.Reader
 	writer *repository.Writer
@@ -90,7 +90,7 @@ func (s *Store) drain(ctx context.Context, req *api.DrainPartRequest, meter *sto
 		d.known = s.stableOf(e.Cluster)
 	}
 	defer s.leaveUnlessRunning(repo, repository.Holder{Cluster: e.Cluster, Node: p.GetNode()})
-	if err := d.open(ctx, e, req.GetBase(), image); err != nil {
+	if err := d.open(ctx, e, req, image); err != nil {
 		return nil, err
 	}
 	if err := d.store(ctx, image, meter, s.cfg.Pacer.Beside); err != nil {
@@ -115,20 +115,49 @@ func (s *Store) leaveUnlessRunning(repo *repository.Repository, h repository.Hol
 	}
 }
 
-func (d *drain) open(ctx context.Context, e manifest.Round, base uint64, image *api.NodeImage) (err error) {
-	if d.base, err = d.repo.Manifest(ctx, e.Cluster, base); errors.Is(err, repository.ErrNotFound) {
-		return fault.Wrap(fault.Corrupt, err, "the stable checkpoint on which it builds")
-	} else if err != nil {
-		return err
+// readBase fills base, and returns the packs of its images.
+func (d *drain) readBase(
+	ctx context.Context, base manifest.Round, told, image *api.NodeImage,
+) (packs []string, _ error) {
+	d.base = map[Object]repository.Ref{}
+	for _, g := range told.GetGuests() {
+		for _, o := range g.GetObjects() {
+			if ref, err := storage.RefOf(o); err == nil {
+				d.base[Object{g.GetGuest(), o.GetKind(), o.GetName()}] = ref
+			}
+		}
 	}
-	if d.reader, err = d.repo.NewGuidedReader(slices.Concat(image.GetPacks(), d.base.Packs)); err != nil {
-		return err
+	if told != nil {
+		return told.GetPacks(), nil
+	}
+	m, err := d.repo.Manifest(ctx, base.Cluster, base.Epoch)
+	if errors.Is(err, repository.ErrNotFound) {
+		return nil, fault.Wrap(fault.Corrupt, err, "the stable checkpoint on which it builds")
+	} else if err != nil {
+		return nil, err
 	}
 	var guests []string
 	for _, g := range image.GetGuests() {
 		guests = append(guests, g.GetGuest())
 	}
-	packs := slices.Concat(image.GetPacks(), repository.PacksOfGuests(d.base, guests))
+	for _, g := range m.Guests {
+		for _, o := range g.Objects {
+			d.base[Object{g.Name, string(o.Kind), o.Name}] = o.Ref()
+		}
+	}
+	return repository.PacksOfGuests(m, guests), nil
+}
+
+func (d *drain) open(ctx context.Context, e manifest.Round, req *api.DrainPartRequest, image *api.NodeImage) error {
+	base := manifest.Round{Cluster: e.Cluster, Epoch: req.GetBase()}
+	packs, err := d.readBase(ctx, base, req.GetInBase(), image)
+	if err != nil {
+		return err
+	}
+	packs = slices.Concat(image.GetPacks(), packs)
+	if d.reader, err = d.repo.NewPartReader(packs, base.String()); err != nil {
+		return err
+	}
 	if err := d.repo.ExpectOnly(repository.Holder{Cluster: e.Cluster, Node: image.GetNode()}, packs); err != nil {
 		return err
 	}
@@ -182,15 +211,11 @@ func (d *drain) store(
 
 // find returns what the repository has of an earlier generation of an object, or nil.
 func (d *drain) find(ctx context.Context, key Object) *repository.Partial {
-	i := slices.IndexFunc(d.base.Guests, func(g manifest.Guest) bool { return g.Name == key.Guest })
-	if i < 0 || key.Kind == storage.KindDevices || key.Kind == storage.KindChannel { // these are wholly in the tier
+	ref, found := d.base[key]
+	if !found || key.Kind == storage.KindDevices || key.Kind == storage.KindChannel { // these are wholly in the tier
 		return nil
 	}
-	o, found := d.base.Guests[i].Object(manifest.Kind(key.Kind), key.Name)
-	if !found {
-		return nil
-	}
-	partial, _ := d.repo.Find(ctx, o.Ref()) // without it, all leaves are read
+	partial, _ := d.repo.Find(ctx, ref) // without it, all leaves are read
 	return partial
 }
 

@@ -13350,7 +13350,8 @@ func (x *StagePartsRequest) GetParts() []*HeldPart {
 type DrainPartRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Part          *HeldPart              `protobuf:"bytes,1,opt,name=part,proto3" json:"part,omitempty"`
-	Base          uint64                 `protobuf:"varint,2,opt,name=base,proto3" json:"base,omitempty"` // see TransientRound
+	Base          uint64                 `protobuf:"varint,2,opt,name=base,proto3" json:"base,omitempty"`                  // see TransientRound
+	InBase        *NodeImage             `protobuf:"bytes,3,opt,name=in_base,json=inBase,proto3" json:"in_base,omitempty"` // the part's guests in that checkpoint, with their packs; absent: the node reads its manifest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -13397,6 +13398,13 @@ func (x *DrainPartRequest) GetBase() uint64 {
 		return x.Base
 	}
 	return 0
+}
+
+func (x *DrainPartRequest) GetInBase() *NodeImage {
+	if x != nil {
+		return x.InBase
+	}
+	return nil
 }
 
 type TrimTierReply struct {
@@ -14921,10 +14929,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\x04part\x18\x01 \x01(\v2\x14.fermata.v1.TierPartR\x04part\x120\n" +
 	"\aholders\x18\x02 \x03(\v2\x16.fermata.v1.TierHolderR\aholders\"?\n" +
 	"\x11StagePartsRequest\x12*\n" +
-	"\x05parts\x18\x01 \x03(\v2\x14.fermata.v1.HeldPartR\x05parts\"P\n" +
+	"\x05parts\x18\x01 \x03(\v2\x14.fermata.v1.HeldPartR\x05parts\"\x80\x01\n" +
 	"\x10DrainPartRequest\x12(\n" +
 	"\x04part\x18\x01 \x01(\v2\x14.fermata.v1.HeldPartR\x04part\x12\x12\n" +
-	"\x04base\x18\x02 \x01(\x04R\x04base\"\x0f\n" +
+	"\x04base\x18\x02 \x01(\x04R\x04base\x12.\n" +
+	"\ain_base\x18\x03 \x01(\v2\x15.fermata.v1.NodeImageR\x06inBase\"\x0f\n" +
 	"\rTrimTierReply\"\x92\x01\n" +
 	"\x0fKeepPartRequest\x12(\n" +
 	"\x04part\x18\x01 \x01(\v2\x14.fermata.v1.TierPartR\x04part\x12(\n" +
@@ -15462,160 +15471,161 @@ var file_fermata_proto_depIdxs = []int32{
 	170, // 152: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
 	175, // 153: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
 	175, // 154: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
-	171, // 155: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
-	167, // 156: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
-	181, // 157: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
-	26,  // 158: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	27,  // 159: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	31,  // 160: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	32,  // 161: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	36,  // 162: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	37,  // 163: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	39,  // 164: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	43,  // 165: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	46,  // 166: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	46,  // 167: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	47,  // 168: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	49,  // 169: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	51,  // 170: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	29,  // 171: fermata.v1.Operator.GetImage:input_type -> fermata.v1.GetImageRequest
-	52,  // 172: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	53,  // 173: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	164, // 174: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
-	55,  // 175: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	56,  // 176: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	57,  // 177: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	59,  // 178: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	60,  // 179: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	61,  // 180: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	64,  // 181: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	66,  // 182: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
-	67,  // 183: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
-	68,  // 184: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	72,  // 185: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	74,  // 186: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	75,  // 187: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	76,  // 188: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	78,  // 189: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
-	91,  // 190: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	80,  // 191: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
-	87,  // 192: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
-	88,  // 193: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
-	89,  // 194: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
-	21,  // 195: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	22,  // 196: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	24,  // 197: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	18,  // 198: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
-	10,  // 199: fermata.v1.Operator.HoldBench:input_type -> fermata.v1.HoldBenchRequest
-	12,  // 200: fermata.v1.Operator.MeasureStorage:input_type -> fermata.v1.MeasureStorageRequest
-	118, // 201: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	115, // 202: fermata.v1.Registry.Leave:input_type -> fermata.v1.LeaveRequest
-	116, // 203: fermata.v1.Registry.Return:input_type -> fermata.v1.ReturnRequest
-	122, // 204: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	139, // 205: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	138, // 206: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	143, // 207: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	145, // 208: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	147, // 209: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	76,  // 210: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	78,  // 211: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
-	91,  // 212: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	80,  // 213: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
-	14,  // 214: fermata.v1.Node.ProbeStorage:input_type -> fermata.v1.ProbeStorageRequest
-	123, // 215: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
-	126, // 216: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
-	150, // 217: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	152, // 218: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	154, // 219: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	160, // 220: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	162, // 221: fermata.v1.Node.StayRound:input_type -> fermata.v1.StayRoundRequest
-	169, // 222: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
-	176, // 223: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
-	177, // 224: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
-	167, // 225: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
-	179, // 226: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
-	179, // 227: fermata.v1.Partner.StreamPart:input_type -> fermata.v1.KeepPartRequest
-	172, // 228: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
-	182, // 229: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
-	183, // 230: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
-	95,  // 231: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	28,  // 232: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	95,  // 233: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	94,  // 234: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	94,  // 235: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	38,  // 236: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	95,  // 237: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	95,  // 238: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	94,  // 239: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	71,  // 240: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	48,  // 241: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	50,  // 242: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	99,  // 243: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	30,  // 244: fermata.v1.Operator.GetImage:output_type -> fermata.v1.GetImageReply
-	94,  // 245: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	54,  // 246: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	94,  // 247: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
-	94,  // 248: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	94,  // 249: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	58,  // 250: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	106, // 251: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	106, // 252: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	94,  // 253: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	65,  // 254: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	67,  // 255: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
-	67,  // 256: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
-	69,  // 257: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	73,  // 258: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	71,  // 259: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	71,  // 260: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	77,  // 261: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	79,  // 262: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	92,  // 263: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	82,  // 264: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	85,  // 265: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
-	90,  // 266: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
-	90,  // 267: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
-	94,  // 268: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	23,  // 269: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	25,  // 270: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	19,  // 271: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
-	11,  // 272: fermata.v1.Operator.HoldBench:output_type -> fermata.v1.HoldBenchReply
-	13,  // 273: fermata.v1.Operator.MeasureStorage:output_type -> fermata.v1.MeasureStorageReply
-	119, // 274: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	94,  // 275: fermata.v1.Registry.Leave:output_type -> fermata.v1.Event
-	117, // 276: fermata.v1.Registry.Return:output_type -> fermata.v1.ReturnReply
-	106, // 277: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	140, // 278: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	141, // 279: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	144, // 280: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	146, // 281: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	148, // 282: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	77,  // 283: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	79,  // 284: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	92,  // 285: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	82,  // 286: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	15,  // 287: fermata.v1.Node.ProbeStorage:output_type -> fermata.v1.StorageProbe
-	125, // 288: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
-	127, // 289: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
-	151, // 290: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	153, // 291: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	155, // 292: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	161, // 293: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	163, // 294: fermata.v1.Node.StayRound:output_type -> fermata.v1.StayRoundReply
-	173, // 295: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
-	155, // 296: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
-	155, // 297: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
-	178, // 298: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
-	180, // 299: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
-	180, // 300: fermata.v1.Partner.StreamPart:output_type -> fermata.v1.KeepPartReply
-	181, // 301: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
-	184, // 302: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
-	184, // 303: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
-	231, // [231:304] is the sub-list for method output_type
-	158, // [158:231] is the sub-list for method input_type
-	158, // [158:158] is the sub-list for extension type_name
-	158, // [158:158] is the sub-list for extension extendee
-	0,   // [0:158] is the sub-list for field type_name
+	156, // 155: fermata.v1.DrainPartRequest.in_base:type_name -> fermata.v1.NodeImage
+	171, // 156: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
+	167, // 157: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
+	181, // 158: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
+	26,  // 159: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	27,  // 160: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	31,  // 161: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	32,  // 162: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	36,  // 163: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	37,  // 164: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	39,  // 165: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	43,  // 166: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	46,  // 167: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	46,  // 168: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	47,  // 169: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	49,  // 170: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	51,  // 171: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	29,  // 172: fermata.v1.Operator.GetImage:input_type -> fermata.v1.GetImageRequest
+	52,  // 173: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	53,  // 174: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	164, // 175: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
+	55,  // 176: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	56,  // 177: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	57,  // 178: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	59,  // 179: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	60,  // 180: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	61,  // 181: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	64,  // 182: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	66,  // 183: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
+	67,  // 184: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
+	68,  // 185: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	72,  // 186: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	74,  // 187: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	75,  // 188: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	76,  // 189: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	78,  // 190: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	91,  // 191: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	80,  // 192: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
+	87,  // 193: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
+	88,  // 194: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
+	89,  // 195: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
+	21,  // 196: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	22,  // 197: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	24,  // 198: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	18,  // 199: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
+	10,  // 200: fermata.v1.Operator.HoldBench:input_type -> fermata.v1.HoldBenchRequest
+	12,  // 201: fermata.v1.Operator.MeasureStorage:input_type -> fermata.v1.MeasureStorageRequest
+	118, // 202: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	115, // 203: fermata.v1.Registry.Leave:input_type -> fermata.v1.LeaveRequest
+	116, // 204: fermata.v1.Registry.Return:input_type -> fermata.v1.ReturnRequest
+	122, // 205: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	139, // 206: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	138, // 207: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	143, // 208: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	145, // 209: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	147, // 210: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	76,  // 211: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	78,  // 212: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	91,  // 213: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	80,  // 214: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
+	14,  // 215: fermata.v1.Node.ProbeStorage:input_type -> fermata.v1.ProbeStorageRequest
+	123, // 216: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
+	126, // 217: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
+	150, // 218: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	152, // 219: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	154, // 220: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	160, // 221: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	162, // 222: fermata.v1.Node.StayRound:input_type -> fermata.v1.StayRoundRequest
+	169, // 223: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
+	176, // 224: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
+	177, // 225: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
+	167, // 226: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
+	179, // 227: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
+	179, // 228: fermata.v1.Partner.StreamPart:input_type -> fermata.v1.KeepPartRequest
+	172, // 229: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
+	182, // 230: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
+	183, // 231: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
+	95,  // 232: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	28,  // 233: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	95,  // 234: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	94,  // 235: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	94,  // 236: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	38,  // 237: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	95,  // 238: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	95,  // 239: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	94,  // 240: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	71,  // 241: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	48,  // 242: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	50,  // 243: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	99,  // 244: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	30,  // 245: fermata.v1.Operator.GetImage:output_type -> fermata.v1.GetImageReply
+	94,  // 246: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	54,  // 247: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	94,  // 248: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
+	94,  // 249: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	94,  // 250: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	58,  // 251: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	106, // 252: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	106, // 253: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	94,  // 254: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	65,  // 255: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	67,  // 256: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
+	67,  // 257: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
+	69,  // 258: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	73,  // 259: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	71,  // 260: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	71,  // 261: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	77,  // 262: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	79,  // 263: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	92,  // 264: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	82,  // 265: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	85,  // 266: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	90,  // 267: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	90,  // 268: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	94,  // 269: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	23,  // 270: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	25,  // 271: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	19,  // 272: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
+	11,  // 273: fermata.v1.Operator.HoldBench:output_type -> fermata.v1.HoldBenchReply
+	13,  // 274: fermata.v1.Operator.MeasureStorage:output_type -> fermata.v1.MeasureStorageReply
+	119, // 275: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	94,  // 276: fermata.v1.Registry.Leave:output_type -> fermata.v1.Event
+	117, // 277: fermata.v1.Registry.Return:output_type -> fermata.v1.ReturnReply
+	106, // 278: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	140, // 279: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	141, // 280: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	144, // 281: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	146, // 282: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	148, // 283: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	77,  // 284: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	79,  // 285: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	92,  // 286: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	82,  // 287: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	15,  // 288: fermata.v1.Node.ProbeStorage:output_type -> fermata.v1.StorageProbe
+	125, // 289: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	127, // 290: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	151, // 291: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	153, // 292: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	155, // 293: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	161, // 294: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	163, // 295: fermata.v1.Node.StayRound:output_type -> fermata.v1.StayRoundReply
+	173, // 296: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
+	155, // 297: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
+	155, // 298: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
+	178, // 299: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
+	180, // 300: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
+	180, // 301: fermata.v1.Partner.StreamPart:output_type -> fermata.v1.KeepPartReply
+	181, // 302: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
+	184, // 303: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
+	184, // 304: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
+	232, // [232:305] is the sub-list for method output_type
+	159, // [159:232] is the sub-list for method input_type
+	159, // [159:159] is the sub-list for extension type_name
+	159, // [159:159] is the sub-list for extension extendee
+	0,   // [0:159] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
