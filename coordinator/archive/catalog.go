@@ -95,7 +95,7 @@ func (a *Archive) Show(ctx context.Context, cluster string, epoch uint64) (*api.
 // Intact returns the manifest of a checkpoint after checking that its packs, or others with
 // the same contents, exist and have a readable index. It does not read the pages, but it
 // refuses a checkpoint in which a verification found lost pages. If those were read errors, it verifies the
-// checkpoint again; see Lost.
+// checkpoint again; see Lost. It leaves the packs of a large checkpoint to the nodes, each of which checks its own.
 func (a *Archive) Intact(ctx context.Context, cluster string, epoch uint64) (*manifest.Manifest, error) {
 	return a.intact(ctx, cluster, epoch, true)
 }
@@ -105,9 +105,12 @@ func (a *Archive) Unsuspected(ctx context.Context, cluster string, epoch uint64)
 	return a.intact(ctx, cluster, epoch, false)
 }
 
+// mostOpened is the number of packs up to which Intact opens them. Their trailers take up to 600 MiB.
+const mostOpened = 1024
+
 func (a *Archive) intact(ctx context.Context, cluster string, epoch uint64, open bool) (*manifest.Manifest, error) {
 	m, err := a.storage(ctx).Manifest(ctx, cluster, epoch)
-	if err == nil && open {
+	if err == nil && open && len(m.Packs) <= mostOpened {
 		err = a.storage(ctx).CheckReadable(ctx, m)
 	}
 	var known *repository.KnownDamage
