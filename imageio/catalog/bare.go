@@ -66,7 +66,7 @@ func (c *Catalog) buryBare(e manifest.Round) error {
 	}
 	defer c.leftBare()
 	cut := func() error { return c.files.FS.Truncate(c.outcomePath(e), stubBytes) }
-	return c.replaceOutcome(e, cut, c.isBuried(e, stubBytes))
+	return c.replaceOutcome(e, cut, c.isBuried(e, stubBytes), pendingManifest)
 }
 
 // requireOwnFile refuses an outcome whose other names would lose their contents, too: those of a backup made of hard
@@ -76,17 +76,47 @@ func (c *Catalog) requireOwnFile(e manifest.Round, isManifest bool) error {
 	if err != nil || info.Links <= 1 {
 		return err
 	}
-	names, err := c.files.List(c.clusterDir(e.Cluster))
 	borrowed := 0
-	for _, name := range names {
-		if isManifest && strings.HasSuffix(name, abortedSuffix) {
-			borrowed += 2
-		}
+	if isManifest {
+		borrowed, err = c.borrowedNames(e, info)
 	}
-	if err == nil && info.Links > 1+borrowed {
+	if err == nil && info.Links != 1+borrowed {
 		err = fmt.Errorf("%s has other hard links; remove them first", c.outcomePath(e))
 	}
 	return err
+}
+
+// borrowedNames counts the names that aborted rounds have given to the file of a manifest, which info describes.
+func (c *Catalog) borrowedNames(e manifest.Round, info vfs.Info) (borrowed int, err error) {
+	own, err := vfs.ReadFile(c.files.FS, c.outcomePath(e), info.Size)
+	if err != nil {
+		return 0, err
+	}
+	names, err := c.files.List(c.clusterDir(e.Cluster))
+	if err != nil {
+		return 0, err
+	}
+	for _, name := range names {
+		epoch, isMark := strings.CutSuffix(name, abortedSuffix)
+		if !isMark {
+			continue
+		}
+		for _, name := range []string{name, epoch + outcomeSuffix} {
+			path := filepath.Join(c.clusterDir(e.Cluster), name)
+			other, err := c.files.FS.Stat(path)
+			var data []byte
+			if err == nil && path != c.outcomePath(e) && other.Size == info.Size && other.Links == info.Links {
+				data, err = vfs.ReadFile(c.files.FS, path, info.Size)
+			}
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return 0, err
+			}
+			if bytes.Equal(data, own) {
+				borrowed++
+			}
+		}
+	}
+	return borrowed, nil
 }
 
 // abortBare gives an epoch without an outcome a bare tombstone. Like every outcome, that is linked (R1).

@@ -38,7 +38,8 @@ func (c *Catalog) bury(ctx context.Context, e manifest.Round) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return c.replaceOutcome(e, func() error { return c.writeTombstone(e, data) }, c.isBuried(e, len(data)))
+	write := func() error { return c.writeTombstone(e, data) }
+	return c.replaceOutcome(e, write, c.isBuried(e, len(data)), pendingManifest)
 }
 
 func (c *Catalog) writeTombstone(e manifest.Round, data []byte) error {

@@ -46,7 +46,7 @@ func (c *Catalog) Reinstate(ctx context.Context, m *manifest.Manifest) error {
 		err = c.replaceOutcome(e, func() error { return c.writeBeside(e, c.outcomePath(e), data) }, func() (bool, error) {
 			rec, err := c.ReadOutcome(e)
 			return bytes.Equal(rec.raw, record), err
-		})
+		}, pendingManifest, pendingTombstone)
 	}
 	if err != nil {
 		return err

@@ -27,8 +27,12 @@ import (
 // errOvertaken says that another process has changed an outcome, or removed the file that was to take its place.
 var errOvertaken = sentinel.New("busy", "another process has changed it meanwhile")
 
-// pendingToken is the token in the pending name. Sweeps remove it like any temporary name.
-const pendingToken = "0000000000000000"
+// The tokens in the pending names, which sweeps remove like any temporary name. They differ, so that the rewrite of a
+// tombstone cannot rename the file of a late rewrite of the manifest.
+const (
+	pendingManifest  = "0000000000000000"
+	pendingTombstone = "0000000000000001"
+)
 
 func (c *Catalog) tempPath(e manifest.Round, token string) string {
 	name := fmt.Sprintf(".%0*d.%s%s", epochDigits, e.Epoch, token, durable.TempSuffix)
@@ -47,7 +51,10 @@ func (c *Catalog) rewriteOutcome(e manifest.Round, old Record, record []byte) er
 	if err != nil {
 		return err
 	}
-	temp, pending := c.tempPath(e, token), c.tempPath(e, pendingToken)
+	temp, pending := c.tempPath(e, token), c.tempPath(e, pendingManifest)
+	if old.Outcome.isTombstone() {
+		pending = c.tempPath(e, pendingTombstone)
+	}
 	if err := vfs.WriteFile(c.files.FS, temp, data); err != nil {
 		return err
 	}
@@ -76,15 +83,19 @@ func overtaken(err error) error {
 }
 
 // replaceOutcome calls change, which durably gives an outcome another meaning, until holds finds that no rewrite has
-// undone it.
-func (c *Catalog) replaceOutcome(e manifest.Round, change func() error, holds func() (bool, error)) error {
+// undone it. rivals are the tokens of the rewrites that could.
+func (c *Catalog) replaceOutcome(
+	e manifest.Round, change func() error, holds func() (bool, error), rivals ...string,
+) error {
 	for range writeAttempts {
 		if err := change(); err != nil {
 			return err
 		}
-		err := c.files.Unguarded().Remove(c.tempPath(e, pendingToken)) // holds finds the repository afterwards
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
+		for _, token := range rivals {
+			err := c.files.Unguarded().Remove(c.tempPath(e, token)) // holds finds the repository afterwards
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
 		}
 		if ok, err := holds(); ok || err != nil {
 			return err

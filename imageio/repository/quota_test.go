@@ -179,6 +179,30 @@ func TestQuota_SparesABackupOfHardLinks(t *testing.T) {
 	wantRestore(t, r, 1, distinct(1))
 }
 
+func TestQuota_SparesABackupAfterAnAbort(t *testing.T) {
+	for _, refused := range [][]string{noBytes, noFiles} {
+		ctx, fsys := t.Context(), newCrashFS(t, 1)
+		r := mustCreate(t, smallConfig(fsys))
+		threeAndARound(t, r)
+		outcomes := allFiles(t, fsys, testDir+"/clusters")
+		for _, path := range outcomes {
+			must(t, fsys.Link(path, path+".backup"))
+		}
+		exceedQuota(fsys, refused)
+		must(t, r.Abort(ctx, "web", 4, "full"))
+		for epoch := uint64(1); epoch <= 3; epoch++ {
+			if _, err := prune.Delete(ctx, r, "web", epoch); err == nil || !strings.Contains(err.Error(), "hard links") {
+				t.Errorf("without %v, checkpoint %d: got %v", refused, epoch, err)
+			}
+		}
+		for _, path := range outcomes {
+			if info, err := fsys.Stat(path + ".backup"); err != nil || info.Size < 50 {
+				t.Errorf("without %v, the backup of %s has %d bytes: %v", refused, path, info.Size, err)
+			}
+		}
+	}
+}
+
 func TestQuota_OtherShortOutcomesAreDamage(t *testing.T) {
 	fsys := newCrashFS(t, 1)
 	r := mustCreate(t, smallConfig(fsys))

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -214,6 +216,90 @@ func TestRenew_LeavesADamagedPackAndGoesOn(t *testing.T) {
 	if log := fsys.Log(); strings.Count(log, "-> 00000000000000000001.damage") != 2 {
 		t.Errorf("the damage record was not renewed:\n%s", log)
 	}
+}
+
+// staleHandles is a client of NFS 3: a file cannot be read any more once another client has replaced it.
+type staleHandles struct {
+	vfs.OS
+	beforeRead func(name string)
+}
+
+type handle struct {
+	vfs.File
+	of   staleHandles
+	name string
+	was  os.FileInfo
+}
+
+func (s staleHandles) Open(name string) (vfs.File, error) {
+	f, err := s.OS.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	was, _ := os.Stat(name)
+	return handle{f, s, name, was}, nil
+}
+
+func (h handle) ReadAt(p []byte, off int64) (int, error) {
+	h.of.beforeRead(h.name)
+	if is, err := os.Stat(h.name); err != nil || !os.SameFile(h.was, is) {
+		return 0, syscall.ESTALE
+	}
+	return h.File.ReadAt(p, off)
+}
+
+func TestRenew_BesideARestartOnNFS(t *testing.T) {
+	for _, suffix := range []string{".outcome", ".pack"} {
+		cfg := onDisk(t, 0)
+		other := mustCreate(t, cfg)
+		mustCheckpoint(t, other, 1, onePack(1))
+		var once sync.Once
+		cfg.Patience, cfg.FS = 100*time.Millisecond, staleHandles{beforeRead: func(name string) {
+			if strings.HasSuffix(name, suffix) {
+				once.Do(func() {
+					if err := renewAll(t.Context(), other); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+		}}
+		wantRestore(t, mustOpen(t, cfg, 1), 1, onePack(1))
+	}
+}
+
+// A renewal may stall before it writes its copy of a manifest, and go on while a sweep completes the bare tombstone.
+func TestRenew_ThatStallsBringsNothingBackThroughASweep(t *testing.T) {
+	ctx, fsys := t.Context(), newCrashFS(t, 1)
+	other := mustCreate(t, smallConfig(fsys))
+	mustCheckpoint(t, other, 1, onePack(1))
+	isTemp := func(name string) bool { return strings.Contains(name, "/web/.00000000000000000001.") }
+	isPending := func(name string) bool { return isTemp(name) && strings.Contains(name, "1.000000000000000") }
+	stalled, goOn, done := make(chan bool), make(chan bool), make(chan error)
+	stall := func() { stalled <- true; <-goOn }
+	beforeCopy, afterCopy := sync.OnceFunc(stall), sync.OnceFunc(stall)
+	renewer := mustOpen(t, smallConfig(vfs.Around(fsys, func(name string, call func() error) error {
+		if isPending(name) {
+			defer afterCopy()
+		} else if isTemp(name) {
+			beforeCopy()
+		}
+		return call()
+	})), 1)
+	go func() { done <- renewAll(ctx, renewer) }()
+	<-stalled
+	exceedQuota(fsys, noBytes)
+	must(t, other.Bury(ctx, manifest.Round{Cluster: "web", Epoch: 1}))
+	fsys.Inject(nil)
+	letCopy := sync.OnceFunc(func() { goOn <- true; <-stalled })
+	_, err := prune.Sweep(ctx, mustOpen(t, smallConfig(vfs.Around(fsys, func(name string, call func() error) error {
+		if isPending(name) {
+			defer letCopy()
+		}
+		return call()
+	})), 2))
+	close(goOn)
+	must(t, err, <-done)
+	wantOutcome(t, other, 1, repository.OutcomeDeleted)
 }
 
 func TestRebuildRecord_KeepsTheIdentity(t *testing.T) {

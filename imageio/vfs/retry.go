@@ -111,7 +111,7 @@ func (r *retrying) Open(name string) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &retryingFile{File: f, fs: r}, nil
+	return &retryingFile{File: f, fs: r, name: name}, nil
 }
 
 // Link implements FS. After an attempt that may have been done, fs.ErrExist can mean that this
@@ -211,14 +211,30 @@ func (r *retrying) Stat(name string) (info Info, err error) {
 // retryingFile is a file that is open for reading.
 type retryingFile struct {
 	File
-	fs  *retrying
-	bad atomic.Bool // repeated reads have failed with EIO: the disk is defective
+	fs   *retrying
+	name string
+	bad  atomic.Bool // repeated reads have failed with EIO: the disk is defective
+}
+
+// readAnew reads from the file that has the name now. On NFS, a handle stays stale once another client has replaced its
+// file, as a renewal does. Only files that are read in one call are ever replaced by other contents.
+func (f *retryingFile) readAnew(p []byte, off int64) (int, error) {
+	file, err := f.fs.fs.Open(f.name)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = file.Close() }() // only read
+	return file.ReadAt(p, off)
 }
 
 // ReadAt implements io.ReaderAt.
 func (f *retryingFile) ReadAt(p []byte, off int64) (n int, err error) {
 	read := func() error {
-		n, err = f.File.ReadAt(p, off)
+		if n, err = f.File.ReadAt(p, off); errors.Is(err, syscall.ESTALE) {
+			if again, failure := f.readAnew(p, off); again > 0 { // an empty file does not stand for the old one
+				n, err = again, failure
+			}
+		}
 		return err
 	}
 	_ = read()
