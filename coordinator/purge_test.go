@@ -35,6 +35,7 @@ func TestKeeper_RenewsOldFilesAndTellsTheNodes(t *testing.T) {
 	c.mustCheckpoint("web")
 	l.await("the node knows the age", func() bool { return l.agents["n1"].MaxPackAge() == 15*day })
 	files, _ := filepath.Glob(filepath.Join(l.repoDir(), "*", "*", "*"))
+	files = slices.DeleteFunc(files, func(path string) bool { return strings.HasSuffix(path, ".claim") }) // not needed
 	files = append(files, filepath.Join(l.repoDir(), "fermata-repository"), filepath.Join(l.repoDir(), "owner"))
 	then := clock.Now().Add(-19 * day)
 	for _, path := range files {
