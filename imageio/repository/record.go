@@ -114,14 +114,15 @@ func (r *Repository) rebuildRecord(ctx context.Context, replace bool) error {
 	return nil
 }
 
-// newestHeader returns the header of the newest pack that is whole as far as that goes. Older packs may be those of an
-// earlier repository in the same directory.
+// newestHeader returns the header of a recent pack that is whole as far as that goes. Older packs may be those of an
+// earlier repository in the same directory. A renewal makes such packs look new, so epochs count more than times.
 func (r *Repository) newestHeader(ctx context.Context) (newest pack.Header, err error) {
 	files, err := r.Packs.List(ctx)
 	if err != nil {
 		return newest, err
 	}
 	var latest time.Time
+	last := map[string]pack.Header{} // by cluster
 	for _, f := range files {
 		if err := ctx.Err(); err != nil {
 			return newest, err
@@ -129,17 +130,24 @@ func (r *Repository) newestHeader(ctx context.Context) (newest pack.Header, err 
 		if f.State != packstore.Final {
 			continue
 		}
+		var h pack.Header
 		written, err := r.Packs.Written(f)
-		if err == nil && (newest == pack.Header{} || written.After(latest)) {
-			var h pack.Header
-			if h, err = r.Packs.Header(f); err == nil {
-				newest, latest = h, written
-			}
+		if err == nil {
+			h, err = r.Packs.Header(f)
 		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) && !damage.Shows(err) {
+		if errors.Is(err, fs.ErrNotExist) || damage.Shows(err) {
+			continue
+		} else if err != nil {
 			return newest, err
 		}
+		if h.Epoch >= last[h.Cluster].Epoch {
+			last[h.Cluster] = h
+		}
+		if newest == (pack.Header{}) || written.After(latest) {
+			newest, latest = h, written
+		}
 	}
+	newest = last[newest.Cluster]
 	if newest == (pack.Header{}) {
 		return newest, fmt.Errorf("%w: no pack tells its identity; mount its file system, or begin anew in an empty "+
 			"directory with fermata repo create, and restart the daemons", ErrNotRepository)

@@ -332,6 +332,21 @@ func TestRebuildRecord_KeepsTheIdentity(t *testing.T) {
 	}
 }
 
+// The directory has had two repositories, and the packs of the first have been written anew.
+func TestRebuildRecord_PrefersTheLaterIdentity(t *testing.T) {
+	cfg := smallConfig(vfs.OS{})
+	cfg.Dir, cfg.Random = t.TempDir(), nil
+	first := mustCreate(t, cfg)
+	old, err := write(t.Context(), first, 1, onePack(1))
+	must(t, err, os.Remove(first.RecordPath()))
+	second := mustCreate(t, cfg)
+	mustCheckpoint(t, second, 2, onePack(2))
+	must(t, os.Chtimes(packPath(first, packIDs(t, old)[0]), time.Time{}, time.Now().Add(time.Hour)))
+	must(t, os.Remove(second.RecordPath()))
+	_, err = repository.RebuildRecord(t.Context(), cfg)
+	must(t, err, second.CheckPresent())
+}
+
 func TestRebuildRecord_MakesNoEncryptedRepositoryPlain(t *testing.T) {
 	fsys := newCrashFS(t, 1)
 	r := mustCreate(t, crashConfig(t, fsys, 1))

@@ -64,7 +64,8 @@ type renewing struct {
 }
 
 func (n *renewing) run(ctx context.Context) (err error) {
-	if err := errors.Join(n.counted(n.r.RenewRecord(n.opt.Before)), n.counted(n.r.RenewOwn(n.opt.Before))); err != nil {
+	record, own := n.counted(n.r.RenewRecord(n.opt.Before)), n.counted(n.r.RenewOwn(n.opt.Before))
+	if err := errors.Join(n.passed(record), n.passed(own)); err != nil {
 		return err
 	}
 	if n.next, err = n.r.EndRenewals(ctx); err != nil {
@@ -123,7 +124,7 @@ func (n *renewing) cluster(ctx context.Context, cluster string) error {
 		}
 	}
 	if len(entries) > 0 {
-		if err := n.counted(n.r.RenewMarks(cluster, n.opt.Before)); err != nil {
+		if err := n.passed(n.counted(n.r.RenewMarks(cluster, n.opt.Before))); err != nil {
 			return err
 		}
 	} else if n.opt.Passing != nil && n.opt.Passing(cluster) {

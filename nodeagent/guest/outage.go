@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"fermata/nodeagent/hostfile"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 	"fermata/protocol/wait"
@@ -144,14 +145,15 @@ func (h *Host) revive(ctx context.Context, c *Cluster, g *Guest, m imageReader, 
 			continue
 		}
 		if err := h.reopen(ctx, g, m, o, d.Disk, guess); err != nil {
-			problems, mismatch = append(problems, text.OneLine(err)), mismatch || fault.ClassOf(err) == fault.Mismatch
+			problems = append(problems, text.OneLine(err))
+			mismatch = mismatch || fault.ClassOf(err) == fault.Mismatch && !errors.Is(err, hostfile.ErrOtherFile)
 		}
 	}
 	if ctx.Err() != nil {
 		return
 	}
 	h.amend(c, g, o, func(s *stall) { s.reason = strings.Join(append([]string{now.reason}, problems...), "; ") })
-	// A file that cannot be opened may have been deleted, and QEMU's descriptor may work again.
+	// The file may have been deleted or replaced, and QEMU's descriptor may work again.
 	if len(problems) == 0 || !mismatch && guess() {
 		err := h.resume(ctx, c, g, o)
 		h.Log.Debug("tried to resume a guest that awaits an image", "cluster", c.Name, "guest", g.Spec.Name, "error", err)

@@ -3,6 +3,7 @@ package hostfile
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"golang.org/x/sys/unix"
 
@@ -81,7 +82,7 @@ func (m *Images) Reopen(
 		image := &qemu.Image{Path: used.Path, Device: used.Device}
 		if image.File, err = m.files.open(ctx, used.Path); err == nil {
 			*next, next = image, &image.Backing
-			err = m.recognise(ctx, image, *used.Shared, known)
+			err = judge(m.recognise(ctx, image, *used.Shared, known), used.Shared, image.Shared)
 		}
 	}
 	if err != nil {
@@ -89,6 +90,23 @@ func (m *Images) Reopen(
 		return nil, err
 	}
 	return chain, nil
+}
+
+// ErrOtherFile says that the path of an image leads to another file than the one that QEMU has open. That one is
+// probably as it was.
+var ErrOtherFile = errors.New("the guest has another file open")
+
+// judge adds to an error of recognise what the stamps say about the file that QEMU has open. is may be nil.
+func judge(err error, was, is *qemu.Stamp) error {
+	switch {
+	case err == nil || is == nil:
+		return err
+	case is.Inode != was.Inode && is.Device == was.Device:
+		return fmt.Errorf("%w (%w)", err, ErrOtherFile)
+	case is.Inode == was.Inode && (is.Size != was.Size || is.ModifiedNS != was.ModifiedNS):
+		return fault.Wrap(fault.Mismatch, err, "")
+	}
+	return err
 }
 
 // recognise locks an image, and returns an error unless it has the content that it had with the stamp was. That is

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"fermata/nodeagent/journal"
@@ -46,5 +47,19 @@ func TestReopen_BeforeTheImageIsIdentified(t *testing.T) {
 	}
 	if _, err := m.Reopen(ctx, "c", spec, "d", &bases); fault.ClassOf(err) != fault.Mismatch {
 		t.Errorf("open another file: %v, want a mismatch", err)
+	}
+}
+
+func TestJudge_TellsAChangedFileFromAReplacedOne(t *testing.T) {
+	was, differs := qemu.Stamp{Device: 1, Inode: 7, Size: 9}, replaced("base")
+	overwritten, moved, remounted := was, was, was
+	overwritten.ModifiedNS, moved.Inode, remounted.Device, remounted.Inode = 1, 8, 2, 8
+	if err := judge(syscall.EIO, &was, &overwritten); fault.ClassOf(err) != fault.Mismatch {
+		t.Errorf("a file that has been written, and cannot be read: %v", err)
+	}
+	for is, want := range map[qemu.Stamp]bool{overwritten: false, moved: true, remounted: false} {
+		if err := judge(differs, &was, &is); errors.Is(err, ErrOtherFile) != want || fault.ClassOf(err) != fault.Mismatch {
+			t.Errorf("%+v: %v", is, err)
+		}
 	}
 }

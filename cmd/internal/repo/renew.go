@@ -46,7 +46,8 @@ That age defaults to purge_age of this machine's coordinator.
 
 A leader with purge_age does this by itself. For a repository without one, run
 the command at least four times within that age. It can run beside everything
-else, and you can kill it at any time.`,
+else. If you kill it, run it again: until then, the data of the checkpoint that
+it was renewing cannot be freed.`,
 		Example: "  fermata repo renew --repository /scratch/archive --purge-age 30d",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
