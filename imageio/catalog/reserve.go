@@ -50,5 +50,8 @@ func (c *Catalog) withReserve(write func() error) error {
 	return err
 }
 
+// UsingReserve is withReserve for a write without which no space can be freed.
+func (c *Catalog) UsingReserve(write func() error) error { return c.withReserve(write) }
+
 // IsFull reports whether err says that the file system is full or the disk quota used up.
 func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -35,6 +36,9 @@ func (v *View) Needs(id pack.ID) bool {
 	_, live := v.live[id]
 	return live || v.Claimed(id)
 }
+
+// Live yields the packs that checkpoints need, in no particular order.
+func (v *View) Live() iter.Seq[pack.ID] { return maps.Keys(v.live) }
 
 // Claimed reports whether a round in flight has claimed a pack, or one that has moved to it.
 func (v *View) Claimed(id pack.ID) bool {

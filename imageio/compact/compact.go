@@ -193,13 +193,13 @@ func (c *Compaction) Restore(gone pack.ID, write func() (Pack, error)) (bool, er
 	return ok, err
 }
 
-// compactorName replaces the node's name in the headers of packs that a compaction writes.
-const compactorName = "compaction"
+// Node replaces the node's name in the headers of packs that a compaction writes.
+const Node = "compaction"
 
 // Write makes a pack from the objects that fill adds. round must have an outcome, so that a
 // sweep removes the pack if no reader is redirected to it.
 func (c *Compaction) Write(round manifest.Round, fill func(*Output) error) (Pack, error) {
-	w, err := c.r.Packs.Create(round, compactorName, 0)
+	w, err := c.r.Packs.Create(round, Node, 0)
 	if err != nil {
 		return Pack{}, err
 	}

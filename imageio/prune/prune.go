@@ -179,7 +179,7 @@ func (p *Plan) decide(ctx context.Context) error {
 		return err
 	}
 	var live []pack.ID // final packs that are needed
-	s := &sweep{r: p.r, view: p.view, inFlight: map[manifest.Round]bool{}}
+	s := &sweep{r: p.r, view: p.view, files: files, inFlight: map[manifest.Round]bool{}}
 	for _, f := range files {
 		if f.State != packstore.Final {
 			continue

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fermata/imageio/catalog"
+	"fermata/imageio/compact"
 	"fermata/imageio/damage"
 	"fermata/imageio/frame"
 	"fermata/imageio/manifest"
@@ -74,6 +75,15 @@ func SweepBeside(ctx context.Context, r *repository.Repository, rounds Rounds) (
 	return s.report, nil
 }
 
+// Settle is like Sweep, but removes no whole pack. It gives all condemned ones their names back.
+func Settle(ctx context.Context, r *repository.Repository) error {
+	withdrawal, err := r.Packs.Withdraw()
+	if err != nil {
+		return fmt.Errorf("settle: %w", err)
+	}
+	return (&sweep{r: r, keeps: true, withdrawal: withdrawal, inFlight: map[manifest.Round]bool{}}).run(ctx)
+}
+
 // sweep is one run of Sweep. R3 depends on the order of its steps; see FORMAT.md.
 type sweep struct {
 	r          *repository.Repository
@@ -83,6 +93,10 @@ type sweep struct {
 	condemned  []condemnedPack
 	inFlight   map[manifest.Round]bool
 	report     SweepReport
+
+	files []packstore.File // as they were before the first look
+	lacks *bool            // see lacksPack; nil: unknown
+	keeps bool             // it removes no pack; see Settle
 
 	lookTook time.Duration // by the latest look
 	since    time.Time     // when the first pack was condemned after it; zero: none was
@@ -102,6 +116,7 @@ func (s *sweep) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	s.files = files
 	if err := s.look(ctx); err != nil {
 		return err
 	}
@@ -197,7 +212,7 @@ func (s *sweep) look(ctx context.Context) error {
 	s.view, s.lookTook, s.since = view, time.Since(begun), time.Time{}
 	var errs []error
 	s.condemned = slices.DeleteFunc(s.condemned, func(c condemnedPack) bool {
-		needed := s.view.Needs(c.id)
+		needed := s.keeps || s.view.Needs(c.id)
 		if needed {
 			errs = append(errs, s.rescue(c))
 		}
@@ -219,7 +234,7 @@ func (s *sweep) outwait(ctx context.Context, await func(context.Context) error) 
 
 // isGarbage reports whether the first look shows that nothing needs a pack.
 func (s *sweep) isGarbage(f packstore.File) (bool, error) {
-	if s.view.Needs(f.ID) {
+	if s.keeps || s.view.Needs(f.ID) {
 		return false, nil
 	}
 	e, err := s.r.Packs.RoundOf(f)
@@ -237,7 +252,11 @@ func (s *sweep) isGarbage(f packstore.File) (bool, error) {
 		s.noteInFlight(e)
 		return false, nil
 	}
-	return true, nil
+	if !s.lacksPack() {
+		return true, nil
+	}
+	h, err := s.r.Packs.Header(f)
+	return err == nil && h.Node != compact.Node, nil
 }
 
 // execute removes the packs that are still condemned after the last look.

@@ -79,7 +79,8 @@ func RebuildRecord(ctx context.Context, cfg Config) (bool, error) {
 	if !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, damage.ErrCorrupt) {
 		return false, nil // Open says what else is wrong
 	}
-	if err := r.rebuildRecord(ctx, errors.Is(err, damage.ErrCorrupt)); err != nil {
+	replace := errors.Is(err, damage.ErrCorrupt)
+	if err := r.UsingReserve(func() error { return r.rebuildRecord(ctx, replace) }); err != nil {
 		return false, fmt.Errorf("rebuild the record of %s: %w", cfg.Dir, err)
 	}
 	return true, nil

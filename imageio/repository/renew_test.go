@@ -104,6 +104,58 @@ func TestRenew_OutlivesAPurge(t *testing.T) {
 	}
 }
 
+// compactedOnDisk returns a repository in which the packs of the second checkpoint have moved, and the files that say
+// so. With unfinished, these still have their bytes.
+func compactedOnDisk(t *testing.T, unfinished bool) (_ *repository.Repository, moved []string) {
+	cfg := onDisk(t, 0)
+	r := mustCreate(t, cfg)
+	mustCheckpoint(t, r, 1, guestImages(1))
+	mustCheckpoint(t, r, 2, guestImages(2))
+	cfg.FS = vfs.Around(vfs.OS{}, func(name string, call func() error) error {
+		if unfinished && strings.Contains(name, ".pack.empty.") {
+			return syscall.ENOSPC
+		}
+		return call()
+	})
+	lastOnly := prune.Options{Retention: prune.Retention{Last: 1}, CompactBelow: 1}
+	_, _ = planAndPrune(t.Context(), mustOpen(t, cfg, 1), lastOnly) // what it has left is checked below
+	moved, err := filepath.Glob(filepath.Join(cfg.Dir, "packs/*/*.moved.*"))
+	if must(t, err); len(moved) == 0 {
+		t.Fatal("no pack has moved")
+	}
+	return r, moved
+}
+
+func TestRenew_CompletesAMove(t *testing.T) {
+	r, _ := compactedOnDisk(t, true)
+	long := time.Now().Add(-time.Hour)
+	for _, path := range allFiles(t, vfs.OS{}, r.Config().Dir) {
+		must(t, os.Chtimes(path, long, long))
+	}
+	_, err := scrub.Renew(t.Context(), r, scrub.RenewOptions{Before: long.Add(time.Minute)})
+	must(t, err)
+	for _, path := range allFiles(t, vfs.OS{}, r.Config().Dir) {
+		if info, err := os.Stat(path); err == nil && info.ModTime().Equal(long) {
+			must(t, os.Remove(path))
+		}
+	}
+	wantRestore(t, r, 2, guestImages(2))
+}
+
+func TestRepair_FindsThePackOfALostMove(t *testing.T) {
+	r, moved := compactedOnDisk(t, false)
+	for _, path := range moved {
+		must(t, os.Remove(path))
+	}
+	_, err := prune.Sweep(t.Context(), r)
+	must(t, err)
+	report, err := scrub.Repair(t.Context(), r, nil)
+	if must(t, err); len(report.Found.Damage) == 0 || len(report.Left.Damage) > 0 {
+		t.Errorf("%+v", report)
+	}
+	wantRestore(t, r, 2, guestImages(2))
+}
+
 // besideEachCall runs work again and again. Each time, another process does something before another one of its calls.
 func besideEachCall(t *testing.T, seed uint64, prepare, work, beside, check func(*repository.Repository)) {
 	for at, reached := 0, true; reached && !t.Failed(); at++ {

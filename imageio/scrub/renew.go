@@ -15,6 +15,7 @@ import (
 	"fermata/imageio/pack"
 	"fermata/imageio/packstore"
 	"fermata/imageio/repository"
+	"fermata/imageio/sentinel"
 )
 
 // RenewOptions say what Renew replaces.
@@ -243,6 +244,11 @@ func (n *renewing) inspect(id pack.ID) (old bool, to []pack.ID, err error) {
 				continue
 			}
 			n.marks[f] = true
+			if back, err := n.settle(f); n.passed(err) != nil {
+				return false, nil, err
+			} else if back {
+				old = true
+			}
 			done, err := n.r.Packs.RenewMark(f, n.opt.Before)
 			if n.passed(err) != nil {
 				return false, nil, err
@@ -254,3 +260,27 @@ func (n *renewing) inspect(id pack.ID) (old bool, to []pack.ID, err error) {
 	}
 	return old, to, nil
 }
+
+// settle completes a move that a prune has left unfinished, because only an empty file can be renewed under that name.
+// It reports whether the pack has got its own name back instead.
+func (n *renewing) settle(f packstore.File) (back bool, _ error) {
+	if f.State != packstore.Moved {
+		return false, nil
+	}
+	if size, err := n.r.Packs.SizeOf(f); err != nil || size == 0 {
+		return false, err
+	}
+	if _, err := n.r.Packs.SettleMove(f.ID, f.To); err != nil {
+		return false, err
+	}
+	size, err := n.r.Packs.SizeOf(f)
+	if size > 0 {
+		n.damage = cmp.Or(n.damage, fmt.Errorf("%s: %w", pack.Name(f.ID), errUnsettled))
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return true, nil
+	}
+	return false, err
+}
+
+var errUnsettled = sentinel.New("busy", "a prune has not finished with it; run fermata repo prune, and renew again")

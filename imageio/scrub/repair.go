@@ -38,7 +38,11 @@ type RepairReport struct {
 // with the number of checkpoints that are checked.
 func Repair(ctx context.Context, r *repository.Repository, progress func(done, total int)) (RepairReport, error) {
 	var report RepairReport
-	if err := repair(ctx, r, &report, progress); err != nil {
+	err := repair(ctx, r, &report, progress)
+	if err == nil && len(report.Left.Damage) == 0 { // until then, any pack may have the last copy of an object
+		_, err = prune.Sweep(ctx, r)
+	}
+	if err != nil {
 		return report, fmt.Errorf("repair: %w", err)
 	}
 	return report, nil
@@ -46,9 +50,7 @@ func Repair(ctx context.Context, r *repository.Repository, progress func(done, t
 
 func repair(ctx context.Context, r *repository.Repository, report *RepairReport, progress func(done, total int)) error {
 	opt := CheckOptions{ReadData: true, Progress: progress}
-	// The sweep first gives condemned packs, which killed processes have left, their names
-	// back.
-	_, err := prune.Sweep(ctx, r)
+	err := prune.Settle(ctx, r) // killed processes may have left packs condemned
 	var before *catalog.View
 	if err == nil {
 		before, err = r.Look(ctx, nil, nil)

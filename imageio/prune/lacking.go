@@ -1,0 +1,34 @@
+package prune
+
+import (
+	"errors"
+	"io/fs"
+
+	"fermata/imageio/pack"
+	"fermata/imageio/packstore"
+)
+
+// The only sign that a compaction's pack is needed is the name of the pack that has moved to it. If a purge has taken
+// that name, the old pack seems to be missing, and the new one has the last copy of its objects.
+
+// lacksPack reports whether a pack that a checkpoint needs may be missing.
+func (s *sweep) lacksPack() bool {
+	if s.lacks == nil {
+		listed := map[pack.ID]bool{}
+		for _, f := range s.files {
+			listed[f.ID] = listed[f.ID] || f.State == packstore.Final || f.State == packstore.Condemned ||
+				f.State == packstore.Moved
+		}
+		s.lacks = new(false)
+		for id := range s.view.Live() {
+			if listed[id] {
+				continue
+			}
+			if _, err := s.r.Packs.Follow(id); errors.Is(err, fs.ErrNotExist) { // it may be newer than the listing
+				*s.lacks = true
+				break
+			}
+		}
+	}
+	return *s.lacks
+}
