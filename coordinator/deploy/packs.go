@@ -5,8 +5,8 @@ import (
 	"fermata/imageio/tree"
 )
 
-// fewPacks is the number of packs up to which each node is told all of a checkpoint. It can then read any copy of a page
-// even if the checkpoint is deleted while its guests are still loading.
+// fewPacks is the number of packs up to which each node is told all of a checkpoint. It can then read any copy of a
+// page even if the checkpoint is deleted while its guests are still loading.
 const fewPacks = 1024
 
 // SharePacks tells each part those packs of a checkpoint that hold its Images.

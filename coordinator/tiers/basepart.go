@@ -8,8 +8,8 @@ import (
 	"fermata/protocol/api"
 )
 
-// baseParts returns for each part what a stable checkpoint has of its guests, so that its holder need not read the whole
-// manifest. Without a manifest, they are nil.
+// baseParts returns for each part what a stable checkpoint has of its guests, so that its holder need not read the
+// whole manifest. Without a manifest, they are nil.
 func (f *Found) baseParts(base *manifest.Manifest) []*api.NodeImage {
 	all := make([]*api.NodeImage, len(f.parts))
 	if base == nil {

@@ -110,7 +110,9 @@ func (s *site) store(ctx context.Context, r *repository.Repository, node string,
 }
 
 func guestOf(node string, ref repository.Ref, guide string) manifest.Guest {
-	memory := manifest.Object{Kind: manifest.KindMemory, Name: "ram", ID: ref.ID, SizeBytes: uint64(ref.Size), Guide: guide}
+	memory := manifest.Object{
+		Kind: manifest.KindMemory, Name: "ram", ID: ref.ID, SizeBytes: uint64(ref.Size), Guide: guide,
+	}
 	return manifest.Guest{Name: "g-" + node, Node: node, Objects: []manifest.Object{memory}}
 }
 

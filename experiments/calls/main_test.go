@@ -21,7 +21,8 @@ func wantGoals(t *testing.T, nodes string) {
 			t.Errorf("%s: %v, want %s", g.Name, g.Got, g.Want)
 		}
 	}
-	if small, large := doc.Rows[0], doc.Rows[1]; small.Packs < 256 || large.Later != small.Later || large.Moved != small.Moved {
+	small, large := doc.Rows[0], doc.Rows[1]
+	if small.Packs < 256 || large.Later != small.Later || large.Moved != small.Moved {
 		t.Errorf("the work of a node depends on the others: %+v", doc.Rows)
 	}
 }

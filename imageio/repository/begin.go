@@ -15,8 +15,8 @@ import (
 // Begin returns a Writer for a round of some guests, and brings the index up to date for them. It needs no Refresh, and
 // its work does not depend on the rest of the repository.
 //
-// It claims the packs that the guests build on, and then checks them, as Finish does for any others (R3). So one look at
-// each pack serves both to leave out those that are gone, and to protect the rest.
+// It claims the packs that the guests build on, and then checks them, as Finish does for any others (R3). So one look
+// at each pack serves both to leave out those that are gone, and to protect the rest.
 //
 // On error: the round may have a claim, so abort it.
 func (r *Repository) Begin(ctx context.Context, cfg WriterConfig) (*Writer, error) {

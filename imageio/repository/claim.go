@@ -31,8 +31,8 @@ func (w *Writer) claim(ids []pack.ID) error {
 
 // protect takes both steps for those of some packs that Begin has not protected.
 //
-// On error: ErrPackMissing if a pack is gone. The index has then forgotten all that are, so that the next round does not
-// rely on them.
+// On error: ErrPackMissing if a pack is gone. The index has then forgotten all that are, so that the next round does
+// not rely on them.
 func (w *Writer) protect(ctx context.Context, ids []pack.ID) error {
 	ids = slices.DeleteFunc(slices.Clone(ids), func(id pack.ID) bool { return w.safe[id] })
 	if len(ids) == 0 || w.r.transient {

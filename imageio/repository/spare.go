@@ -50,8 +50,8 @@ func (r *Repository) trimSpares() {
 }
 
 // checkOthers checks the packs in the index besides some that are known to be usable. It takes out those that are not,
-// but their stocks keep them. It returns the ordinals of those that it could not check, if another round may be building
-// on them.
+// but their stocks keep them. It returns the ordinals of those that it could not check, if another round may be
+// building on them.
 func (r *Repository) checkOthers(ctx context.Context, checked map[pack.ID]bool) (doubtful map[uint32]bool) {
 	ids := slices.DeleteFunc(r.index.Packs(), func(id pack.ID) bool { return checked[id] })
 	found, _ := r.hasty(ctx).Packs.Inspect(ctx, ids) // each Condition says how far it has got
@@ -84,8 +84,8 @@ func (r *Repository) Sample(ctx context.Context, packs []string) {
 	_ = h.learn(ctx, usable)
 }
 
-// SmallManifest returns the manifest of a round if that can be read at once, and is so small that all nodes may read it.
-// Otherwise it returns nil.
+// SmallManifest returns the manifest of a round if that can be read at once, and is so small that all nodes may read
+// it. Otherwise it returns nil.
 func (r *Repository) SmallManifest(ctx context.Context, e manifest.Round) *manifest.Manifest {
 	h := r.hasty(ctx)
 	if size, err := h.OutcomeSize(e); err != nil || size > smallManifest {

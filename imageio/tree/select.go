@@ -22,8 +22,8 @@ func ListOf(packs []string) PackList {
 	return l
 }
 
-// Holding returns the packs that hold some images, by the texts of their guides. It returns all packs if one of those is
-// missing, or is made for other packs, as in a copy that an earlier release has made.
+// Holding returns the packs that hold some images, by the texts of their guides. It returns all packs if one of those
+// is missing, or is made for other packs, as in a copy that an earlier release has made.
 func (l PackList) Holding(guides []string) []string {
 	if some, complete := l.named(guides, allPacks); complete {
 		return some

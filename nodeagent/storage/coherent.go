@@ -11,7 +11,8 @@ import (
 // coherent has the file systems on which a node sees at once what another has renamed or removed: local ones, and
 // those whose servers revoke what clients have cached. See FORMAT.md, "What the format does not protect from".
 var coherent = []string{
-	"btrfs", "ext2", "ext3", "ext4", "overlay", "tmpfs", "xfs", "zfs", "beegfs", "ceph", "fuse.ceph-fuse", "gpfs", "lustre",
+	"btrfs", "ext2", "ext3", "ext4", "overlay", "tmpfs", "xfs", "zfs",
+	"beegfs", "ceph", "fuse.ceph-fuse", "gpfs", "lustre",
 }
 
 // isCoherent reports whether a directory is known to be on such a file system.

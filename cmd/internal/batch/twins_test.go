@@ -27,7 +27,9 @@ func TestSteps_ThatLookTheSameAreNeverConfused(t *testing.T) {
 		"whose words do not differ":   {order: order.Distinct, finished: 1, again: 1, refused: true, warned: true},
 		"before its second call":      {finished: 1, between: true, again: 1, refused: true},
 		"named turns":                 {order: order.Distinct, variable: order.Variable, finished: 2, again: 2},
-		"named, between two calls":    {order: order.Distinct, variable: order.Variable, finished: 1, between: true, again: 1},
+		"named, between two calls": {
+			order: order.Distinct, variable: order.Variable, finished: 1, between: true, again: 1,
+		},
 		"an exported variable":        {variable: "CASE", finished: 2, again: 1},
 		"exported, between two calls": {variable: "CASE", finished: 2, between: true},
 		"exported, with a value anew": {variable: "CASE", finished: 2, between: true, again: 2, refused: true},

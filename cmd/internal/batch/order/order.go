@@ -1,8 +1,8 @@
 // Package order finds out whether a batch script calls Fermata in the same order in each attempt of its job.
 //
 // After a requeue, the script runs again from its top. If it has made several identical calls, only their order tells
-// them apart, and that fails if the script skips what it knows to be done. Nothing that Fermata can observe shows such a
-// skip, so this package reads the script. In doubt, it says that the script can skip.
+// them apart, and that fails if the script skips what it knows to be done. Nothing that Fermata can observe shows such
+// a skip, so this package reads the script. In doubt, it says that the script can skip.
 package order
 
 import (

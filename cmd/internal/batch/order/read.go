@@ -10,7 +10,9 @@ import (
 )
 
 // wrappers are programs that run the rest of their command line once, whatever has happened before.
-var wrappers = []string{"command", "env", "exec", "ionice", "nice", "nohup", "numactl", "stdbuf", "taskset", "time", "timeout"}
+var wrappers = []string{
+	"command", "env", "exec", "ionice", "nice", "nohup", "numactl", "stdbuf", "taskset", "time", "timeout",
+}
 
 // script is what Read has gathered.
 type script struct {
@@ -190,7 +192,8 @@ func (s *script) command(statement *syntax.Stmt, c *syntax.CallExpr, at place) {
 		found.text += textOf(node)
 	}
 	for i, loop := range at.loops {
-		found.repeats = found.repeats || !mentions(slices.Concat(telling, commands(loop, "cd", "pushd")), turning(at.loops[i:]))
+		shown := slices.Concat(telling, commands(loop, "cd", "pushd"))
+		found.repeats = found.repeats || !mentions(shown, turning(at.loops[i:]))
 	}
 	s.calls = append(s.calls, found)
 }
