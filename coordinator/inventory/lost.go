@@ -106,15 +106,26 @@ func (r *Registry) noteLost(infos []*api.NodeInfo, asked time.Time) {
 		if !is {
 			continue
 		}
-		since := seen.UTC().Format(time.RFC3339)
-		r.cfg.Logger.Warn("node is lost: its agent no longer registers", "node", name, "last-seen", since, "guests", len(info.GetGuests()))
+		r.cfg.Logger.Warn("node is lost: its agent no longer registers", "node", name,
+			"last-seen", seen.UTC().Format(time.RFC3339), "guests", len(info.GetGuests()))
 		if !heard.IsZero() || !r.knownLost(name, seen) {
 			r.cfg.History.Record(&api.HistoryEntry{
-				Kind: history.NodeLost, Node: name, Text: fmt.Sprintf("not heard from since %s; guests: %d", since, len(info.GetGuests())),
+				Kind: history.NodeLost, Node: name,
+				Text: fmt.Sprintf("not heard from since %s; guests: %d", r.silentSince(seen), len(info.GetGuests())),
 			})
 		}
 		r.tellOfNode(name)
 	}
+}
+
+// silentSince says since when a node that was last seen at a time is known to be silent. The store records only some
+// heartbeats, so an earlier leader may have heard from the node later than its record says.
+func (r *Registry) silentSince(seen time.Time) string {
+	recorded := seen.UTC().Format(time.RFC3339)
+	if seen.After(r.begun) {
+		return recorded
+	}
+	return fmt.Sprintf("this leader began at %s (last recorded at %s)", r.begun.UTC().Format(time.RFC3339), recorded)
 }
 
 // knownLost reports whether an earlier leader has recorded the loss of a node.
@@ -193,5 +204,5 @@ func (r *Registry) Lost(name string) error {
 	if !lost {
 		return nil
 	}
-	return fault.New(fault.Unavailable, "node %s is lost: not heard from since %s", name, seen.UTC().Format(time.RFC3339))
+	return fault.New(fault.Unavailable, "node %s is lost: not heard from since %s", name, r.silentSince(seen))
 }

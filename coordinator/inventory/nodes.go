@@ -34,7 +34,8 @@ func (v *Node) Silence() string {
 	if v.Alive {
 		return "does not answer"
 	}
-	return "has not been heard from since " + time.Unix(0, v.Info.GetLastSeenUnixNs()).UTC().Format(time.RFC3339)
+	recorded := time.Unix(0, v.Info.GetLastSeenUnixNs()).UTC().Format(time.RFC3339) // it may have run on for a while
+	return "has not been heard from since its lease expired (last recorded at " + recorded + ")"
 }
 
 // Registered returns the nodes as they registered, without querying them.

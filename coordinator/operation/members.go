@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"fermata/coordinator/deploy"
+	"fermata/coordinator/inventory"
 	"fermata/coordinator/record"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
@@ -29,8 +29,8 @@ func (n lostNode) refusal() error {
 	if n.info == nil {
 		return fault.New(fault.Unavailable, "node %s, which runs guests %s, is not registered", n.name, guests)
 	}
-	return fault.New(fault.Unavailable, "node %s, which runs guests %s, has not been heard from since %s",
-		n.name, guests, time.Unix(0, n.info.GetLastSeenUnixNs()).UTC().Format(time.RFC3339))
+	return fault.New(fault.Unavailable, "node %s, which runs guests %s, %s",
+		n.name, guests, (&inventory.Node{Info: n.info}).Silence())
 }
 
 // membersOf divides the nodes with guests of the cluster. infos is sorted by name.
