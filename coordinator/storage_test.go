@@ -95,6 +95,9 @@ func TestStorage_RefusesWritesInARound(t *testing.T) {
 					})
 				}
 				_, err := c.checkpoint("web")
+				if errno == syscall.ENOSPC && at == "persist" {
+					wantFault(t, err, fault.NoSpace, "the repository is full (free now: ", "fermata repo prune")
+				}
 				if class := fault.ClassOf(err); class == fault.None || class == fault.Unknown {
 					t.Errorf("checkpoint: %v (%v), want an aborted round", err, class)
 				}

@@ -237,10 +237,12 @@ func (c *checkpoint) run(ctx context.Context) (*api.Event, error) {
 		c.Logger.Info("a repeated request is answered with its checkpoint", "checkpoint", c.first.GetId(), "request", c.req.GetRequestId())
 		return &api.Event{Result: &api.Event_Checkpoint{Checkpoint: c.first}}, nil
 	}
+	take := c.takeStable
 	if c.req.GetTransient() {
-		return c.takeBestLevel(ctx)
+		take = c.takeBestLevel
 	}
-	return c.takeStable(ctx)
+	event, err := take(ctx)
+	return event, c.Archive.ExplainFull(ctx, err)
 }
 
 // take takes the checkpoint in a round of its own.

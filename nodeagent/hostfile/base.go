@@ -3,7 +3,9 @@ package hostfile
 import (
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"strings"
 	"sync"
@@ -161,6 +163,9 @@ func (m *Images) Below(ctx context.Context, cluster, guest string, disks []*api.
 	known, used := then.files, then.used
 	then.mu.Unlock()
 	now, err := m.identify(m.files.For(ctx, cluster), disks, known, used)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fault.WithHint(err, "the guest's base image is missing; put that file back, or mount its file system")
+	}
 	if err != nil {
 		return nil, err
 	}
