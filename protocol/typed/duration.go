@@ -44,7 +44,7 @@ func Duration(s string) (time.Duration, error) {
 		return 0, ambiguous(s, "write %[1]sh%[2]sm or %[1]sm%[2]ss", m[1], m[2])
 	}
 	if _, err := Int(t); err == nil {
-		return 0, fmt.Errorf("%s is not a duration; add a unit, as in %[2]ss, %[2]sm or %[2]sh", quote(s), t)
+		return 0, fmt.Errorf("%s is not a duration; add a unit, as in %[2]ss, %[2]sm, %[2]sh or %[2]sd", quote(s), t)
 	}
 	for _, form := range []*regexp.Regexp{hoursForm, daysForm} {
 		if m := form.FindStringSubmatch(t); m != nil {

@@ -59,7 +59,7 @@ func TestDuration(t *testing.T) {
 		"2-12": 60 * h, "1-00:30": 49 * h / 2, "1-00:00:01": 24*h + time.Second, "1w1d": 192 * h, "-1h": -h,
 		"100:00:00": 100 * h,
 	}, map[string]string{
-		"90": "add a unit", "1:30": "1h30m or 1m30s", "1M": "ambiguous", "1 month": "not a duration", "": "not a duration",
+		"90": "90h or 90d", "1:30": "1h30m or 1m30s", "1M": "ambiguous", "1 month": "not a duration", "": "not a duration",
 		"1h30": "not a duration", "1,5h": "not a duration", "999y": "too long", "1:70:00": "not a duration",
 	})
 }

@@ -203,7 +203,7 @@ func tryRepository(ctx context.Context, cfg repository.Config, key config.Key, i
 	r, err := repository.Open(ctx, cfg)
 	switch {
 	case errors.Is(err, repository.ErrRecordLost):
-		return problem("run fermata repo repair", "the repository in %s has lost its record, as in a purge", cfg.Dir)
+		return recordLost(cfg.Dir)
 	case errors.Is(err, repository.ErrNotRepository):
 		return problem("mount its file system, or create it with fermata repo create", "%s is not a repository", cfg.Dir)
 	case errors.Is(err, repository.ErrKeyMissing):

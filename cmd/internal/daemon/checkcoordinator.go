@@ -47,6 +47,7 @@ func CheckCoordinator(ctx context.Context, path string) []doctor.Check {
 	}
 	c.repository(ctx, cfg.Repository, f.Repository.Key, installation)
 	c.coordinatorStorage(ctx, f)
+	c.purgeAge(f)
 	c.coordinatorAddresses(ctx, f, listenable)
 	c.monitoring(ctx, identity.RoleCoordinator, f.Metrics, f.Traces, f.Plaintext)
 	c.web(ctx, f, cfg.Identity, listenable)

@@ -119,6 +119,7 @@ func coordinatorStartChecks(f config.Coordinator, cfg coordinator.Config) []star
 			}
 		},
 		func(_ context.Context, c *checks) { c.commands(f) },
+		func(_ context.Context, c *checks) { c.purgeAge(f) },
 	}
 }
 

@@ -70,3 +70,11 @@ func certifiedNodes(ca string) int {
 	}
 	return len(names)
 }
+
+// purgeAge warns of an age so short that its unit is probably wrong.
+func (c *checks) purgeAge(f config.Coordinator) {
+	if f.PurgeAge > 0 && f.PurgeAge < 24*time.Hour {
+		c.add("purge-age", "", warning{problem("give the age at which your site deletes files, such as 30d",
+			"purge_age is %s, which is less than a day, so the repository is rewritten all the time", f.PurgeAge)})
+	}
+}

@@ -47,7 +47,9 @@ containers, it checks the kernel, the cache and the programs that they need.
 
 It names the file system of each repository, and checks its mount options, locks
 and quotas. That includes the repository of --lab or FERMATA_LAB, and the
-directory of --repository or FERMATA_REPOSITORY, which need not exist yet.`,
+directory of --repository or FERMATA_REPOSITORY. That directory need not exist
+yet, but the one above it must. What only the environment names does not affect
+the exit status.`,
 		Example: `  fermata doctor
   fermata doctor --boot-kernel /boot/vmlinuz-$(uname -r)
   fermata doctor --no-guest --repository /scratch/fermata

@@ -43,7 +43,7 @@ func (f repositoryFlags) checks(ctx context.Context, getenv func(string) string,
 func (f repositoryFlags) named(ctx context.Context) []doctor.Check {
 	var ofDir, ofLab []doctor.Check
 	if f.dir != "" {
-		ofDir = prefixed("repository", storage.Check(ctx, storage.Config{Dir: f.dir}))
+		ofDir = prefixed("repository", daemon.CheckDirectory(ctx, f.dir))
 	}
 	if f.lab != "" {
 		ofLab = prefixed("lab", labChecks(ctx, f.lab))

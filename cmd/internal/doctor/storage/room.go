@@ -14,6 +14,13 @@ import (
 // nearlyFull is the share of a limit from which the check warns.
 const nearlyFull = 0.9
 
+// A file system is nearly full with fewer free inodes than fewInodes, or if less than littleSpace is left of its last
+// tenth. A share alone says little, because a tenth of a large one is plenty.
+const (
+	fewInodes   = 1000
+	littleSpace = 1 << 30
+)
+
 // room checks the quotas and the free space. A full repository is no failure, because restarts and deletions work.
 func room(space unix.Statfs_t, quotas []quota.Quota, tool string) doctor.Check {
 	const remedy = "delete checkpoints with fermata repo prune, or get more room"
@@ -53,6 +60,10 @@ func room(space unix.Statfs_t, quotas []quota.Quota, tool string) doctor.Check {
 		v.warn(remedy, "the file system is full, so checkpoints fail")
 	case space.Files > 0 && space.Ffree == 0:
 		v.warn(remedy, "the file system has no free inode, so checkpoints fail")
+	case space.Files > 0 && space.Ffree < fewInodes:
+		v.warn(remedy, "the file system has only %d of %d inodes free, so checkpoints may fail", space.Ffree, space.Files)
+	case free < littleSpace && float64(free) <= (1-nearlyFull)*float64(size):
+		v.warn(remedy, "only %s of %s are free, so checkpoints may fail", text.Bytes(free), text.Bytes(size))
 	default:
 		v.notes = append(v.notes, fmt.Sprintf("%s of %s are free", text.Bytes(free), text.Bytes(size)))
 	}

@@ -135,6 +135,17 @@ func TestRoom_WarnsBeforeAndAtALimit(t *testing.T) {
 	}
 }
 
+func TestRoom_WarnsBeforeTheFileSystemIsFull(t *testing.T) {
+	for pattern, free := range map[string]struct{ blocks, inodes uint64 }{
+		"warn .*only 1 of 100000 inodes": {1 << 29, 1},
+		"warn only 4 KiB of":             {1, 5000},
+		"ok":                             {1 << 20, 5000},
+	} {
+		space := unix.Statfs_t{Frsize: 4096, Blocks: 1 << 30, Bavail: free.blocks, Files: 100_000, Ffree: free.inodes}
+		want(t, []doctor.Check{room(space, nil, "")}, "quota "+pattern)
+	}
+}
+
 func TestCheck_FollowsLinksToARealMount(t *testing.T) {
 	mustrun.Need(t, mustrun.Root)
 	dir := t.TempDir()
