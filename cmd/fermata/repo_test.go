@@ -183,7 +183,7 @@ func TestRepo_DamageIsReported(t *testing.T) {
 			args = append(args, "--read-data")
 		}
 		r := fermata(t, nil, args...)
-		if r.status != 10 || !strings.Contains(r.stdout, "damaged: 3 checkpoints") || !strings.Contains(r.stderr, "damaged objects: ") {
+		if r.status != 10 || !strings.Contains(r.stdout, " of 3 checkpoints") || !strings.Contains(r.stderr, "damaged objects: ") {
 			t.Errorf("%s: %+v", verb, r)
 		}
 	}

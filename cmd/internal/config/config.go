@@ -35,9 +35,8 @@ const coordinatorPath = remote.ConfigDir + "/coordinator.yaml"
 // RepositoryHere returns the repository that the daemons of this machine use. Dir is empty if
 // their configuration files name none.
 func RepositoryHere() (Repository, error) {
-	var c Coordinator
-	if err := readIfThere(coordinatorPath, &c); err != nil || c.Repository.Dir != "" {
-		return c.Repository, err
+	if r, err := RepositoryOf(coordinatorPath); err != nil || r.Dir != "" {
+		return r, err
 	}
 	var a Agent
 	err := readIfThere(AgentPath, &a)
@@ -56,6 +55,13 @@ func coordinatorOf(dir string) (c Coordinator) {
 		return Coordinator{}
 	}
 	return c
+}
+
+// RepositoryOf returns the repository that a coordinator's configuration file names. Dir is empty if there is no file.
+func RepositoryOf(path string) (Repository, error) {
+	var c Coordinator
+	err := readIfThere(path, &c)
+	return c.Repository, err
 }
 
 func readIfThere(path string, into any) error {

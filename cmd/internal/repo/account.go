@@ -5,8 +5,10 @@ import (
 	"io/fs"
 	"os"
 	"os/user"
+	"path/filepath"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"fermata/cmd/internal/app"
 	"fermata/internal/account"
@@ -26,8 +28,16 @@ func makeDirFor(name, dir string) error {
 		return fault.WithHint(fault.New(fault.Exists, "create repository %s: the directory is not empty", dir),
 			"to give a repository an account, use chown -R and chmod 4755")
 	}
-	if err = os.Mkdir(dir, 0o700); err == nil || errors.Is(err, fs.ErrExist) {
+	if !reaches(a, dir) {
+		return fault.WithHint(fault.New(fault.Denied, "--account %s: that user cannot enter a directory above %s", name, dir),
+			"allow that with chmod o+x, or choose another place")
+	}
+	if err = os.Mkdir(dir, 0o700); errors.Is(err, fs.ErrExist) {
 		err = a.Give(dir)
+	} else if err == nil {
+		if err = a.Give(dir); err != nil {
+			_ = os.Remove(dir) // the first error says more
+		}
 	}
 	if errors.Is(err, fs.ErrPermission) {
 		return fault.WithHint(fault.Wrap(fault.Denied, err, "--account %s", name),
@@ -36,15 +46,35 @@ func makeDirFor(name, dir string) error {
 	return err
 }
 
-// findAccount also takes numbers, because this program sees only the users in /etc/passwd.
+// reaches returns false if the account may not look up dir. Other errors show when the directory is made.
+func reaches(a *account.Account, dir string) bool {
+	return !errors.Is(a.Do(func() error {
+		path, err := filepath.Abs(dir)
+		if err == nil {
+			_, err = os.Stat(path)
+		}
+		return err
+	}), syscall.EACCES)
+}
+
+// findAccount takes USER or USER:GROUP. It also takes UID:GID, because this program sees only the names in /etc.
 func findAccount(name string) (*account.Account, error) {
-	uid, gid, numeric := strings.Cut(name, ":")
-	if !numeric {
-		u, err := user.Lookup(name)
+	uid, gid, hasGroup := strings.Cut(name, ":")
+	if _, err := strconv.Atoi(uid); err != nil || !hasGroup {
+		u, err := user.Lookup(uid)
 		if err != nil {
 			return nil, app.Usagef("--account %q: want a user in /etc/passwd, or UID:GID", name)
 		}
-		uid, gid = u.Uid, u.Gid
+		if uid = u.Uid; !hasGroup {
+			gid = u.Gid
+		}
+	}
+	if _, err := strconv.Atoi(gid); err != nil {
+		g, err := user.LookupGroup(gid)
+		if err != nil {
+			return nil, app.Usagef("--account %q: want a group in /etc/group, or UID:GID", name)
+		}
+		gid = g.Gid
 	}
 	u, uErr := strconv.ParseUint(uid, 10, 31)
 	g, gErr := strconv.ParseUint(gid, 10, 31)

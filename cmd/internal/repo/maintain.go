@@ -270,6 +270,12 @@ not import or copy into the repository meanwhile.`,
 			if err := opt.Validate(); err != nil {
 				return app.Usage(err)
 			}
+			for _, rule := range []string{"keep-last", "keep-hourly", "keep-daily", "keep-weekly"} {
+				if c.Flags().Changed(rule) && opt.Retention.IsZero() {
+					o.Env.Notice("--%s 0 is no rule, so no checkpoint is deleted; to keep only the newest, "+
+						"give --keep-last 1", rule)
+				}
+			}
 			return o.onRepository(c.Context(), &f, "prune repository", "prune stops after the current step, and what it has deleted stays deleted", func(ctx context.Context, r *repository.Repository, m *meter) error {
 				opt.Progress = func(step string, done, total int64) {
 					text := ""

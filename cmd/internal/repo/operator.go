@@ -107,7 +107,8 @@ func (f *repositoryFlags) resolve(o *operator) (config.Repository, error) {
 	getenv := o.Env.Getenv
 	ofLab := func(dir string) (config.Repository, error) {
 		key := config.Key{File: config.Path(lab.RepositoryKeyFile(dir))}
-		return config.Repository{Dir: config.Path(lab.RepositoryDir(dir)), Key: key}, nil
+		named, err := config.RepositoryOf(lab.CoordinatorConfig(dir))
+		return config.Repository{Dir: cmp.Or(named.Dir, config.Path(lab.RepositoryDir(dir))), Key: key}, err
 	}
 	switch {
 	case f.dir != "":

@@ -13,10 +13,12 @@ import (
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/config"
 	"fermata/coordinator/store"
+	"fermata/imageio/catalog"
 	"fermata/imageio/repository"
 	"fermata/imageio/scrub"
 	"fermata/imageio/stats"
 	"fermata/internal/plural"
+	"fermata/protocol/fault"
 	"fermata/protocol/text"
 )
 
@@ -60,6 +62,10 @@ it was renewing cannot be freed.`,
 					Before:  time.Now().Add(-stats.PurgeAge(age).Renewal()),
 					Passing: store.IsJobCluster, Progress: m.counts("renew", "clusters and images"),
 				})
+				if catalog.IsFull(err) {
+					err = fault.WithHint(err, "renewing needs room for one pack; free some with fermata repo prune, "+
+						"and renew again before the purge")
+				}
 				return errors.Join(err, o.Print(renewed{report.Packs, report.Bytes, report.Files}))
 			}
 			return o.onRepository(c.Context(), &f, "renew repository", interrupted, work)

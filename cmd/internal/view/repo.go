@@ -191,8 +191,7 @@ func (d RepoCheck) WriteTable(w io.Writer) error {
 	if err := writeUnverified(w, d.Unverified); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(w, "%s: %s and %s in %s, %s read completely (%s)\n", verdict(d.Damage),
-		plural.Count(d.Checkpoints, "checkpoint"), plural.Count(d.Images, "base image"),
+	_, err := fmt.Fprintf(w, "%s: %s in %s, %s read completely (%s)\n", verdict(d.Damage), d.subject(),
 		plural.Count(d.Packs, "pack"), plural.Count(d.ReadPacks, "pack"), render.Bytes(d.ReadBytes))
 	if err == nil && d.Unrecorded != "" {
 		_, err = fmt.Fprintf(w, "not recorded in the repository: %s\n", d.Unrecorded)
@@ -216,6 +215,24 @@ func (d RepoCheck) WriteTable(w io.Writer) error {
 		rows.Add(x.Object, strings.Join(costs, ","), x.Reason)
 	}
 	return section(w, rows)
+}
+
+// subject counts the checkpoints and base images to which the verdict applies.
+func (d RepoCheck) subject() string {
+	checkpoints, images := plural.Count(d.Checkpoints, "checkpoint"), plural.Count(d.Images, "base image")
+	if len(d.Damage) == 0 {
+		return checkpoints + " and " + images
+	}
+	hit, hitImages := map[string]bool{}, map[string]bool{}
+	for _, x := range d.Damage {
+		for _, h := range x.Hits {
+			hit[h.Checkpoint] = true
+		}
+		for _, name := range x.Images {
+			hitImages[name] = true
+		}
+	}
+	return fmt.Sprintf("%d of %s and %d of %s", len(hit), checkpoints, len(hitImages), images)
 }
 
 // RepoRepair is the output of "repo repair".
@@ -348,7 +365,9 @@ func (d RepoPrune) WriteTable(w io.Writer) error {
 			f.Add("left", fmt.Sprintf("%s that came into use meanwhile", plural.Count(d.Done.Busy, "pack")))
 		}
 		f.Add("damaged", strings.Join(d.Done.Damaged, "; "))
-		f.Add("no room", d.Done.NoRoom)
+		if first, _, _ := strings.Cut(d.Done.NoRoom, "\n"); first != "" { // the others follow from it
+			f.Add("no room", "compacting has not finished, so prune again when there is room ("+first+")")
+		}
 	}
 	f.Add("not compacted", d.NoCompaction)
 	f.Add("in flight", strings.Join(d.InFlight, ", "))
