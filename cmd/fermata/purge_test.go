@@ -52,7 +52,10 @@ func TestRepo_RenewsFilesAndRebuildsTheRecord(t *testing.T) {
 			if err := os.Remove(record); err != nil {
 				t.Fatal(err)
 			}
-		} else if got := fermata(t, nil, strings.Fields("repo "+step.line)...); !strings.Contains(got.stdout+got.stderr, step.want) {
+			continue
+		}
+		got := fermata(t, nil, strings.Fields("repo "+step.line)...)
+		if !strings.Contains(got.stdout+got.stderr, step.want) {
 			t.Errorf("%s: %+v, want %q", step.line, got, step.want)
 		}
 	}

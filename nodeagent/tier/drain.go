@@ -61,7 +61,7 @@ func (s *Store) stableOf(cluster string) Stable {
 type drain struct {
 	repo   *repository.Repository
 	base   map[Object]repository.Ref // what the stable checkpoint has of the part's guests
-	known  Stable // may be empty
+	known  Stable                    // may be empty
 	reader *repository.Reader
 	writer *repository.Writer
 	stored Stable
