@@ -58,6 +58,9 @@ func (a *act) prune() error {
 
 func (a *act) compact() error { return a.run("repo prune --compact-below 0.99") }
 
+// renew replaces nearly all files of the repository, as before a purge.
+func (a *act) renew() error { return a.run("repo renew --purge-age 1s") }
+
 // exportAndImport mostly deletes the checkpoint in between. It must come back as the same instant.
 func (a *act) exportAndImport() error {
 	id, file := a.recent(a.stable()), a.rig.Path(a.newName("export"))

@@ -74,6 +74,7 @@ var steps = []step{
 	{"delete", plan.Work, 8, saved | onRepo, nil, (*act).deleteCheckpoint},
 	{"prune", plan.Work, 16, saved | staple | reveals, nil, (*act).prune},
 	{"compact", plan.Work, 6, saved | onRepo | onLazy, nil, (*act).compact},
+	{"renew", plan.Work, 4, saved | onRepo | onLazy, nil, (*act).renew},
 	{"export-import", plan.Work, 4, saved | onRepo, nil, (*act).exportAndImport},
 	{"verify", plan.Work, 4, saved, nil, (*act).verify},
 
