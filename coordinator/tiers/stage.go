@@ -94,8 +94,8 @@ func (f *Found) stageOn(
 	return f.judge(err)
 }
 
-// shareStable tells each part the packs of the repository for its guests. They are all in the base, which also has their
-// base images.
+// shareStable tells each part the packs of the repository for its guests. They are all in the base, which also has
+// their base images.
 func (f *Found) shareStable(plan []deploy.Part, base *manifest.Manifest) {
 	all := &manifest.Manifest{Cluster: base.Cluster, Epoch: base.Epoch, Packs: slices.Clone(base.Packs)}
 	for _, p := range f.parts {

@@ -73,8 +73,8 @@ func (s *single) missing() uint64 {
 	return info.GetGuests()[0].GetMemory().GetMissingBytes()
 }
 
-// TestLong_LazyMemory_OfEveryKind restores, captures and rewinds each kind of memory while it arrives, and afterwards. A
-// model of the memory above the guest's program says what it must hold. It takes about 1 minute.
+// TestLong_LazyMemory_OfEveryKind restores, captures and rewinds each kind of memory while it arrives, and afterwards.
+// A model of the memory above the guest's program says what it must hold. It takes about 1 minute.
 func TestLong_LazyMemory_OfEveryKind(t *testing.T) {
 	mustrun.Need(t, mustrun.UFFD)
 	for _, kind := range []struct {

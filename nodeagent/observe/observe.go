@@ -50,7 +50,7 @@ func New(to prometheus.Registerer) (*Observer, error) {
 		faultWait: r.counters("write_fault_wait_seconds_total", "Time that guests have lost to write faults.").
 			WithLabelValues(),
 		guests:   r.gauges("guests", "Guests on the node.", "state"),
-		waiting:  r.gauges("guests_waiting", "Guests that wait for a base image (image) or for lazy memory (memory).", "kind"),
+		waiting:  r.gauges("guests_waiting", "Guests that wait for a base image (image) or lazy memory (memory).", "kind"),
 		missing:  r.gauges("lazy_missing_bytes", "Data that running guests still need from the repository.", "kind"),
 		tier:     r.gauges("tier_bytes", "Space in the node's tier.", "state"),
 		held:     r.gauges("frames_waiting", "Frames that wait for a guest or for a checkpoint.").WithLabelValues(),
