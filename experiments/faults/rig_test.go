@@ -35,8 +35,8 @@ type rig struct {
 	repaired, planted string
 }
 
-// TestRegister boots once. Each of its tests starts from a checkpoint.
-func TestRegister(t *testing.T) {
+// TestLong_Register boots once. Each of its tests starts from a checkpoint. It takes about 1 minute.
+func TestLong_Register(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.UFFD)
 	r := newRig(t)
 	t.Run("Porcupine accepts the repaired register", r.isLinearizable)

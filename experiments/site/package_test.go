@@ -30,7 +30,8 @@ func needPackages(t *testing.T) {
 	mustrun.Need(t, mustrun.Site)
 }
 
-func TestPackages_HaveTheFilesOfMakeInstall(t *testing.T) {
+// It takes about 1 minute.
+func TestLong_Packages_HaveTheFilesOfMakeInstall(t *testing.T) {
 	needPackages(t)
 	root := t.TempDir()
 	shell(t, `make package install DESTDIR="$1"`, root)
