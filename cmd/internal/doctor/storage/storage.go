@@ -45,7 +45,7 @@ func Check(ctx context.Context, cfg Config) []doctor.Check {
 	ctx, cancel := context.WithTimeout(ctx, answerBudget)
 	defer cancel()
 	seen := make(chan observed, 1)
-	go func() { seen <- observe(cfg.Dir) }()
+	go func(dir string) { seen <- observe(dir) }(cfg.Dir)
 	var o observed
 	select {
 	case o = <-seen:
