@@ -50,8 +50,11 @@ var sample = []string{
 	"Put_Changing", "Put_Source", "Refer_",
 }
 
-// beside is the slowest package, and often waits. So it runs beside them from the start.
-var beside = []string{"experiments/trials"}
+// beside runs from the start, one package after the other. The first is the slowest, and often waits. The others use
+// the processors while the last packages under the race detector wait.
+var beside = []string{
+	"experiments/trials", "cmd/internal/jobscript", "cmd/internal/container", "cmd/internal/results", "experiments/sim",
+}
 
 // alone has guests that send at a fixed rate. On a slow machine, they have no time for anything else unless they get
 // all processors. The job scripts keep all processors busy by themselves, and would starve other guests.
@@ -105,7 +108,7 @@ func (t tree) scheduleOf(dirs []string) schedule {
 			{dirs: partly, flags: []string{"-run=^Test(" + strings.Join(sample, "|") + ")", "-short"}, race: true},
 			{dirs: plain, flags: []string{notLong}},
 		},
-		beside: pass{dirs: early, flags: []string{notLong}},
+		beside: pass{dirs: early, flags: []string{notLong, "-p=1"}},
 		alone:  pass{dirs: late, flags: []string{notLong, "-p=1"}},
 	}
 }
