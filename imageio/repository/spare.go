@@ -19,8 +19,8 @@ const (
 	// sampleSize is how many new packs of other nodes a round adds to them. Guests that do the same work write equal
 	// pages at about the same time. Each pack costs five calls.
 	sampleSize = 4
-	// smallManifest is the size up to which each node may read a manifest. That is about 20,000 packs.
-	smallManifest = 1 << 20
+	// smallManifest is the size up to which each node may read a manifest. That is some dozens of guests, or 5,000 packs.
+	smallManifest = 256 << 10
 	// sparePatience is how long a round waits for one call. It then does without all such packs that remain.
 	sparePatience = 500 * time.Millisecond
 )
