@@ -100,6 +100,15 @@ var details = map[string]table{
 		{"round trip, µs", spread("round_trip_us")},
 		{"processor, s/GB", spread("data_plane_s_per_gb")},
 	}},
+	"conversion": {result: "conversion", command: "conversion", columns: []column{
+		{"files", median("files")},
+		{"`pull`, s", spread("pull_s")},
+		{"`tar -xzf`, s", spread("tar_s")},
+		{"and `sync -f`, s", spread("tar_and_sync_s")},
+		{"ratio to `tar` alone", spread("ratio")},
+		{"most memory, MiB", largest("peak_rss_mib")},
+		{"n", samples("ratio")},
+	}},
 	"scale": {result: "scale", command: "scale -nodes 100,1000 -restarts 1", by: []string{"nodes"}, columns: []column{
 		{"nodes", largest("nodes")},
 		{"until the commit, ms", spread("commit_ms")},
