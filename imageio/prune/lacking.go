@@ -1,9 +1,6 @@
 package prune
 
 import (
-	"errors"
-	"io/fs"
-
 	"fermata/imageio/pack"
 	"fermata/imageio/packstore"
 )
@@ -24,7 +21,7 @@ func (s *sweep) lacksPack() bool {
 			if listed[id] {
 				continue
 			}
-			if _, err := s.r.Packs.Follow(id); errors.Is(err, fs.ErrNotExist) { // it may be newer than the listing
+			if _, err := s.r.Packs.Follow(id); err != nil { // it may be newer than the listing
 				*s.lacks = true
 				break
 			}
