@@ -18,7 +18,7 @@ const runscript = "/.singularity.d/runscript"
 func planOf(g *spec.Guest, image cache.Entry, use plan.Use) (plan.Plan, error) {
 	c, own := g.Container, image.Process
 	p := plan.Plan{
-		Use: use, FileSystem: image.FileSystem, Apptainer: image.FileSystem == "squashfs",
+		Use: use, FileSystem: image.FileSystem, Apptainer: image.IsApptainer(),
 		ImageEnv: own.Env, Env: c.Env, User: cmp.Or(c.User, own.User), Dir: cmp.Or(c.Dir, own.Dir),
 		Setup: g.CloudInit.UserData, SSHKeys: g.CloudInit.SSHKeys,
 	}

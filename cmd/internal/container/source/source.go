@@ -35,6 +35,10 @@ type Root struct {
 	Process    Process `json:"process"`
 }
 
+// IsApptainer reports whether the image follows Apptainer's conventions, and so has its entry point and environment in
+// /.singularity.d. Any other has them in Process.
+func (r Root) IsApptainer() bool { return r.FileSystem == "squashfs" }
+
 // Progress learns how many bytes of a step are done.
 type Progress func(step string, done, total int64)
 
