@@ -140,6 +140,10 @@ func pull(ctx context.Context, op *verb.Operator, own cache.Cache, name string) 
 	if err == nil {
 		display.Done()
 	}
+	if err == nil && e.SignalUnknown != nil {
+		op.Env.Notice("%s gets SIGTERM to stop, because the cache lacks its stop signal and the registry does not tell it "+
+			"(%s); pull it once where the registry answers", text.Shown(name), text.OneLine(e.SignalUnknown))
+	}
 	return e, err
 }
 

@@ -5,6 +5,7 @@
 //
 //	NAME/root           the file system
 //	NAME/image.json     its description, whose SHA-256 is NAME; so a path never gets other bytes
+//	NAME/stop-signal    what the description lacks, because it must stay the same in all releases
 //	source-IDENTITY     a symbolic link to NAME
 //	KIND-SHA256         a kernel or a RAM disk
 //	.lock-IDENTITY      lets one process convert, while the others wait
@@ -52,6 +53,11 @@ type Entry struct {
 	SizeBytes int64  `json:"size_bytes"`
 	SHA256    string `json:"sha256"` // of its file system
 	Path      string `json:"-"`      // of its file system
+
+	// StopSignal ends the program. It is spelled as in the image's configuration, and empty if that has none.
+	StopSignal string `json:"-"`
+	// SignalUnknown says why neither the cache nor the source could tell StopSignal.
+	SignalUnknown error `json:"-"`
 }
 
 // Cache is the path of a user's private directory.
@@ -101,6 +107,17 @@ func (c Cache) path(names ...string) string {
 
 // Get returns the entry of an image, and converts that if it is missing. It calls waits if another process does so.
 func (c Cache) Get(ctx context.Context, image source.Image, p source.Progress, waits func()) (Entry, error) {
+	e, err := c.get(ctx, image, p, waits)
+	if err != nil {
+		return e, err
+	}
+	if e.StopSignal, e.SignalUnknown = stopSignal(ctx, filepath.Dir(e.Path), image); e.SignalUnknown != nil {
+		return e, ctx.Err()
+	}
+	return e, nil
+}
+
+func (c Cache) get(ctx context.Context, image source.Image, p source.Progress, waits func()) (Entry, error) {
 	identity := image.Identity()
 	if e, err := c.find(identity); !errors.Is(err, fs.ErrNotExist) {
 		c.sweep("", false)

@@ -50,7 +50,7 @@ func (c counted) Write(ctx context.Context, to, scratch *os.File, p source.Progr
 }
 
 func (r *rig) try(ctx context.Context, name string, waits func()) (cache.Entry, error) {
-	image, err := source.Open(ctx, name, nil)
+	image, err := source.Open(ctx, name, func(string) string { return "" })
 	if err != nil {
 		return cache.Entry{}, err
 	}

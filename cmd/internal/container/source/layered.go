@@ -59,6 +59,7 @@ func decode[T any](data []byte) (document T, err error) {
 type layered struct {
 	io.Closer
 	root    Root
+	signal  string
 	layers  []blob
 	digests []v1.Hash // of the layers when they are unpacked
 	bytes   int64     // of all layers
@@ -69,7 +70,7 @@ func newLayered(config []byte, layers []blob, closer io.Closer) (Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &layered{Closer: closer, layers: layers, digests: c.RootFS.DiffIDs, root: Root{
+	l := &layered{Closer: closer, layers: layers, digests: c.RootFS.DiffIDs, signal: c.Config.StopSignal, root: Root{
 		Digest: fmt.Sprintf("%x", sha256.Sum256(config)), FileSystem: "erofs",
 		Process: Process{c.Config.Entrypoint, c.Config.Cmd, c.Config.Env, c.Config.User, c.Config.WorkingDir},
 	}}
@@ -89,6 +90,9 @@ func newLayered(config []byte, layers []blob, closer io.Closer) (Image, error) {
 
 // Identity implements Image.
 func (l *layered) Identity() string { return l.root.Digest }
+
+// StopSignal implements Image.
+func (l *layered) StopSignal(context.Context) (string, error) { return l.signal, nil }
 
 // Write implements Image.
 func (l *layered) Write(ctx context.Context, to, scratch *os.File, p Progress) (Root, error) {

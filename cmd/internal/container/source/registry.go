@@ -55,7 +55,7 @@ func openRegistry(ctx context.Context, image string, getenv func(string) string)
 	if top.Algorithm != "sha256" {
 		return nil, fault.New(fault.Invalid, "its digest is no SHA-256")
 	}
-	return pinned{r, top}, nil
+	return &pinned{registry: r, top: top}, nil
 }
 
 // pin returns the digest of the manifest or index that a reference names. Only a tag needs the registry.
@@ -81,19 +81,32 @@ func (r *registry) pin(ref name.Reference) (v1.Hash, error) {
 // pinned is an image in a registry, of which only the digest is known.
 type pinned struct {
 	*registry
-	top v1.Hash
+	top     v1.Hash
+	written Image // nil before Write
 }
 
 // Identity implements Image.
-func (i pinned) Identity() string { return i.top.Hex }
+func (i *pinned) Identity() string { return i.top.Hex }
 
 // Write implements Image.
-func (i pinned) Write(ctx context.Context, to, scratch *os.File, p Progress) (Root, error) {
+func (i *pinned) Write(ctx context.Context, to, scratch *os.File, p Progress) (Root, error) {
 	image, err := resolve(i.registry, manifest{Manifests: []v1.Descriptor{{Digest: i.top}}})
 	if err != nil {
 		return Root{}, err
 	}
+	i.written = image
 	return image.Write(ctx, to, scratch, p)
+}
+
+// StopSignal implements Image.
+func (i *pinned) StopSignal(ctx context.Context) (_ string, err error) {
+	image, r := i.written, *i.registry
+	if r.ctx = ctx; image == nil {
+		if image, err = resolve(&r, manifest{Manifests: []v1.Descriptor{{Digest: i.top}}}); err != nil {
+			return "", err
+		}
+	}
+	return image.StopSignal(ctx)
 }
 
 func (r *registry) Close() error {

@@ -96,6 +96,9 @@ func stampOf(f *os.File, head []byte) (stamp string, size int64, _ error) {
 // Identity implements Image. It spares each task of a job from reading the whole file.
 func (s *sifImage) Identity() string { return s.stamp }
 
+// StopSignal implements Image.
+func (*sifImage) StopSignal(context.Context) (string, error) { return "", nil }
+
 // SIFPath returns the file of an image, if that is a SIF.
 func SIFPath(image Image) (path string, is bool) {
 	if s, is := image.(*sifImage); is {

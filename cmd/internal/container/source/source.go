@@ -49,6 +49,9 @@ type Image interface {
 	Identity() string
 	// Write writes the file system to an empty file. It may use the empty file scratch.
 	Write(ctx context.Context, to, scratch *os.File, p Progress) (Root, error)
+	// StopSignal returns the signal that ends the program, as the configuration spells it, or nothing. It is no part of
+	// Root, on whose JSON the paths in caches depend. Before Write, it may need the registry.
+	StopSignal(ctx context.Context) (string, error)
 	io.Closer
 }
 

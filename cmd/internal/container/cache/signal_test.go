@@ -1,0 +1,59 @@
+package cache_test
+
+import (
+	"io"
+	"log"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/registry"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+
+	"fermata/cmd/internal/container/cache"
+)
+
+// pushed returns the name, by its digest, of an image that stops at SIGINT, and the registry that has it.
+func pushed(t *testing.T) (string, *httptest.Server) {
+	server := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0))))
+	t.Cleanup(server.Close)
+	image, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{
+		OS: "linux", Architecture: "amd64", Config: v1.Config{StopSignal: "SIGINT"},
+	})
+	must(t, err)
+	tag, err := name.NewTag(strings.TrimPrefix(server.URL, "http://") + "/db:1")
+	must(t, err)
+	must(t, remote.Write(tag, image))
+	digest, err := image.Digest()
+	must(t, err)
+	return "docker://" + tag.Context().Digest(digest.String()).String(), server
+}
+
+func TestGet_KeepsTheStopSignalBesideTheDescription(t *testing.T) {
+	r := newRig(t)
+	image, server := pushed(t)
+	want := func(when, signal string) cache.Entry {
+		t.Helper()
+		e, err := r.try(t.Context(), image, nil)
+		if err != nil || e.StopSignal != signal || (e.SignalUnknown != nil) != (signal == "") || r.conversions.Load() != 1 {
+			t.Fatalf("%s: %+v after %d conversions; %v", when, e, r.conversions.Load(), err)
+		}
+		return e
+	}
+	dir := filepath.Dir(want("at first", "SIGINT").Path)
+	if description, err := os.ReadFile(dir + "/image.json"); err != nil || strings.Contains(string(description), "SIGINT") {
+		t.Errorf("older releases choose another path than %s does; %v", description, err)
+	}
+	must(t, os.Remove(dir+"/stop-signal"))
+	want("in the entry of an older release", "SIGINT")
+	server.Close()
+	want("without the registry", "SIGINT")
+	must(t, os.Remove(dir+"/stop-signal"))
+	want("with neither", "")
+}
