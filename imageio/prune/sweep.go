@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"fermata/imageio/catalog"
-	"fermata/imageio/compact"
 	"fermata/imageio/damage"
 	"fermata/imageio/frame"
 	"fermata/imageio/manifest"
@@ -109,6 +108,7 @@ const condemnedFor = 10 * time.Second
 type condemnedPack struct {
 	id   pack.ID
 	size int64
+	keep bool // whatever the looks show
 }
 
 func (s *sweep) run(ctx context.Context) error {
@@ -186,6 +186,7 @@ func (s *sweep) condemn(ctx context.Context, files []packstore.File) error {
 		if err != nil {
 			return err
 		}
+		keep := s.keeps || f.State == packstore.Condemned && s.mayBeLastCopy(f)
 		taken, err := s.withdrawal.Condemn(f)
 		if catalog.IsFull(err) {
 			continue // its directory cannot grow for the longer name; the others make room for the next sweep
@@ -194,7 +195,7 @@ func (s *sweep) condemn(ctx context.Context, files []packstore.File) error {
 			return err
 		}
 		if taken {
-			s.condemned = append(s.condemned, condemnedPack{id: f.ID, size: size})
+			s.condemned = append(s.condemned, condemnedPack{id: f.ID, size: size, keep: keep})
 			s.since = cmp.Or(s.since, time.Now())
 		}
 	}
@@ -212,7 +213,7 @@ func (s *sweep) look(ctx context.Context) error {
 	s.view, s.lookTook, s.since = view, time.Since(begun), time.Time{}
 	var errs []error
 	s.condemned = slices.DeleteFunc(s.condemned, func(c condemnedPack) bool {
-		needed := s.keeps || s.view.Needs(c.id)
+		needed := c.keep || s.view.Needs(c.id)
 		if needed {
 			errs = append(errs, s.rescue(c))
 		}
@@ -252,11 +253,7 @@ func (s *sweep) isGarbage(f packstore.File) (bool, error) {
 		s.noteInFlight(e)
 		return false, nil
 	}
-	if !s.lacksPack() {
-		return true, nil
-	}
-	h, err := s.r.Packs.Header(f)
-	return err == nil && h.Node != compact.Node, nil
+	return !s.mayBeLastCopy(f), nil
 }
 
 // execute removes the packs that are still condemned after the last look.
@@ -338,7 +335,7 @@ func (s *sweep) removeStale(files []packstore.File) {
 			s.noteInFlight(f.Round)
 		case f.State == packstore.Damaged && !present[f.ID]:
 			s.remove(f)
-		case f.State == packstore.Empty, f.State == packstore.Moved && !s.view.Needs(f.ID):
+		case f.State == packstore.Empty, f.State == packstore.Moved && !s.view.Needs(f.ID) && !s.mayBeLastCopy(f):
 			s.remove(f)
 		}
 	}
