@@ -207,10 +207,11 @@ func TestSSH_GivesAShellOnTheTerminal(t *testing.T) {
 	s, _ := operatortest.WithGuests(t)
 	cmd := asProcess(t, s, "ssh", "demo/a")
 	user, tty := onTerminal(t, cmd)
-	send(t, user, "stty size\n")
+	// One line, because readline reads the size and sets it again before each prompt, which can undo a change
+	// (set_winsize in its rltty.c).
+	send(t, user, `stty size; until [ "$(stty size)" = "40 120" ]; do :; done; exit 5`+"\n")
 	readUntil(t, user, "31 97")
 	noErr(t, unix.IoctlSetWinsize(int(tty.Fd()), unix.TIOCSWINSZ, &unix.Winsize{Row: 40, Col: 120}))
-	send(t, user, `until [ "$(stty size)" = "40 120" ]; do :; done; exit 5`+"\n")
 	if _ = cmd.Wait(); cmd.ProcessState.ExitCode() != 5 {
 		t.Errorf("ssh has ended with %s", cmd.ProcessState)
 	}
