@@ -32,6 +32,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/cmd/internal/container/rootfs"
 	"fermata/cmd/internal/container/source"
 	"fermata/internal/atomicfile"
 	"fermata/protocol/fault"
@@ -256,7 +257,7 @@ func convert(ctx context.Context, dir string, image source.Image, p source.Progr
 		return "", err
 	}
 	var e Entry
-	e.Root, err = image.Write(ctx, root, scratch, p)
+	e.Root, err = image.Write(ctx, rootfs.Target{Image: root, Scratch: scratch}, p)
 	if err := errors.Join(err, scratch.Close(), os.Remove(scratch.Name())); err != nil {
 		return "", err
 	}

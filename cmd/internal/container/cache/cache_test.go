@@ -18,6 +18,7 @@ import (
 
 	"fermata/cmd/internal/container/cache"
 	"fermata/cmd/internal/container/imagetest"
+	"fermata/cmd/internal/container/rootfs"
 	"fermata/cmd/internal/container/source"
 	"fermata/protocol/fault"
 )
@@ -43,10 +44,10 @@ type counted struct {
 	*rig
 }
 
-func (c counted) Write(ctx context.Context, to, scratch *os.File, p source.Progress) (source.Root, error) {
+func (c counted) Write(ctx context.Context, to rootfs.Target, p source.Progress) (source.Root, error) {
 	c.conversions.Add(1)
 	c.before()
-	return c.Image.Write(ctx, to, scratch, p)
+	return c.Image.Write(ctx, to, p)
 }
 
 func (r *rig) try(ctx context.Context, name string, waits func()) (cache.Entry, error) {
@@ -121,7 +122,7 @@ type fullQuota struct {
 	other func()
 }
 
-func (f fullQuota) Write(context.Context, *os.File, *os.File, source.Progress) (source.Root, error) {
+func (f fullQuota) Write(context.Context, rootfs.Target, source.Progress) (source.Root, error) {
 	f.other()
 	return source.Root{}, syscall.EDQUOT
 }
@@ -176,9 +177,9 @@ func TestGet_ReplacesWhatWasPurged(t *testing.T) {
 
 type otherConverter struct{ source.Image }
 
-func (o otherConverter) Write(ctx context.Context, to, scratch *os.File, p source.Progress) (source.Root, error) {
-	root, err := o.Image.Write(ctx, to, scratch, p)
-	_, spoilt := to.WriteAt([]byte{1}, 0)
+func (o otherConverter) Write(ctx context.Context, to rootfs.Target, p source.Progress) (source.Root, error) {
+	root, err := o.Image.Write(ctx, to, p)
+	_, spoilt := to.Image.WriteAt([]byte{1}, 0)
 	return root, errors.Join(err, spoilt)
 }
 
