@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"sync"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -95,8 +94,8 @@ func (l *layered) Identity() string { return l.root.Digest }
 func (l *layered) StopSignal(context.Context) (string, error) { return l.signal, nil }
 
 // Write implements Image.
-func (l *layered) Write(ctx context.Context, to, scratch *os.File, p Progress) (Root, error) {
-	tree, done := rootfs.New(to), int64(0)
+func (l *layered) Write(ctx context.Context, to rootfs.Target, p Progress) (Root, error) {
+	tree, done := rootfs.New(to.Image), int64(0)
 	for i, layer := range l.layers {
 		stored, err := layer.open()
 		if err == nil {
@@ -111,7 +110,7 @@ func (l *layered) Write(ctx context.Context, to, scratch *os.File, p Progress) (
 			return Root{}, fmt.Errorf("layer %d of %d: %w", i+1, len(l.layers), err)
 		}
 	}
-	return l.root, tree.Finish(ctx, scratch)
+	return l.root, tree.Finish(ctx, to.Scratch)
 }
 
 // blame calls a layer damaged only if it could be read, and its content could be stored.

@@ -19,6 +19,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 
+	"fermata/cmd/internal/container/rootfs"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 )
@@ -89,13 +90,13 @@ type pinned struct {
 func (i *pinned) Identity() string { return i.top.Hex }
 
 // Write implements Image.
-func (i *pinned) Write(ctx context.Context, to, scratch *os.File, p Progress) (Root, error) {
+func (i *pinned) Write(ctx context.Context, to rootfs.Target, p Progress) (Root, error) {
 	image, err := resolve(i.registry, manifest{Manifests: []v1.Descriptor{{Digest: i.top}}})
 	if err != nil {
 		return Root{}, err
 	}
 	i.written = image
-	return image.Write(ctx, to, scratch, p)
+	return image.Write(ctx, to, p)
 }
 
 // StopSignal implements Image.

@@ -108,13 +108,13 @@ func SIFPath(image Image) (path string, is bool) {
 }
 
 // Write implements Image.
-func (s *sifImage) Write(ctx context.Context, to, _ *os.File, p Progress) (Root, error) {
+func (s *sifImage) Write(ctx context.Context, to rootfs.Target, p Progress) (Root, error) {
 	sum, done, total := sha256.New(), int64(0), s.partition.Size()
 	from := &watched{ctx: ctx, from: io.NewSectionReader(s.partition, 0, total), tell: func(n int) {
 		done += int64(n)
 		p("copy", done, total)
 	}}
-	if _, err := io.CopyBuffer(io.MultiWriter(to, sum), from, make([]byte, 1<<20)); err != nil {
+	if _, err := io.CopyBuffer(io.MultiWriter(to.Image, sum), from, make([]byte, 1<<20)); err != nil {
 		return Root{}, err
 	}
 	head := make([]byte, 512)
@@ -128,5 +128,5 @@ func (s *sifImage) Write(ctx context.Context, to, _ *os.File, p Progress) (Root,
 	}
 	const page = 4096 // a disk ends at a whole sector
 	root := Root{Digest: fmt.Sprintf("%x", sum.Sum(nil)), FileSystem: "squashfs"}
-	return root, to.Truncate((total + page - 1) / page * page)
+	return root, to.Image.Truncate((total + page - 1) / page * page)
 }

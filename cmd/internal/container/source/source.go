@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"fermata/cmd/internal/container/rootfs"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 )
@@ -33,6 +34,8 @@ type Root struct {
 	Digest     string  `json:"digest"`      // in hexadecimal: the SHA-256 of its configuration, or of a SIF's partition
 	FileSystem string  `json:"file_system"` // erofs or squashfs
 	Process    Process `json:"process"`
+	// Corrected says that the edition rootfs.First of the image lacks files. Only Write knows it.
+	Corrected bool `json:"-"`
 }
 
 // IsApptainer reports whether the image follows Apptainer's conventions, and so has its entry point and environment in
@@ -47,8 +50,8 @@ type Progress func(step string, done, total int64)
 type Image interface {
 	// Identity is the same for two images only if their Roots are. It is a SHA-256 in hexadecimal.
 	Identity() string
-	// Write writes the file system to an empty file. It may use the empty file scratch.
-	Write(ctx context.Context, to, scratch *os.File, p Progress) (Root, error)
+	// Write writes the file system.
+	Write(ctx context.Context, to rootfs.Target, p Progress) (Root, error)
 	// StopSignal returns the signal that ends the program, as the configuration spells it, or nothing. It is no part of
 	// Root, on whose JSON the paths in caches depend. Before Write, it may need the registry.
 	StopSignal(ctx context.Context) (string, error)

@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
 	"fermata/cmd/internal/container/imagetest"
+	"fermata/cmd/internal/container/rootfs"
 	"fermata/protocol/fault"
 )
 
@@ -38,7 +39,8 @@ func convert(t *testing.T, name string) (root Root, content []byte, quick bool, 
 		must(t, err)
 		defer func() { must(t, files[i].Close()) }()
 	}
-	if root, err = image.Write(t.Context(), files[0], files[1], func(string, int64, int64) {}); err != nil {
+	to := rootfs.Target{Image: files[0], Scratch: files[1]}
+	if root, err = image.Write(t.Context(), to, func(string, int64, int64) {}); err != nil {
 		return root, nil, false, err
 	}
 	content, err = os.ReadFile(files[0].Name())
@@ -95,7 +97,7 @@ func TestOpen_CopiesThePartitionOfASIF(t *testing.T) {
 	imagetest.WriteSIF(t, path, sif.FsSquash, "amd64", "hsqs, rebuilt")
 	to, err := os.Create(path + ".copy")
 	must(t, err)
-	_, err = image.Write(t.Context(), to, nil, func(string, int64, int64) {})
+	_, err = image.Write(t.Context(), rootfs.Target{Image: to}, func(string, int64, int64) {})
 	if must(t, to.Close()); fault.ClassOf(err) != fault.Busy {
 		t.Errorf("a SIF that was rebuilt meanwhile: %v", err)
 	}
