@@ -30,17 +30,39 @@ func create(t testing.TB) *os.File {
 	return f
 }
 
-// flatten takes layers in the form of imagetest.Layer, with a bar between two.
-func flatten(t *testing.T, layers string) ([]byte, error) {
-	image := create(t)
-	tree := rootfs.New(image)
-	for layer := range strings.SplitSeq(layers, "|") {
-		if err := tree.Apply(t.Context(), bytes.NewReader(imagetest.Tar(t, imagetest.Layer(layer)))); err != nil {
-			return nil, err
+// newTree returns a tree and its image.
+func newTree(t testing.TB, e rootfs.Edition) (*rootfs.Tree, *os.File) {
+	to := rootfs.Target{Image: create(t), Scratch: create(t), Edition: e}
+	tree, err := rootfs.New(to)
+	must(t, err)
+	t.Cleanup(tree.Close)
+	return tree, to.Image
+}
+
+func convert(t testing.TB, e rootfs.Edition, layers ...[]imagetest.Entry) (image []byte, corrected bool, _ error) {
+	tree, file := newTree(t, e)
+	defer tree.Close()
+	for _, layer := range layers {
+		if err := tree.Apply(t.Context(), bytes.NewReader(imagetest.Tar(t, layer))); err != nil {
+			return nil, false, err
 		}
 	}
-	must(t, tree.Finish(t.Context(), create(t)))
-	return os.ReadFile(image.Name())
+	must(t, tree.Finish(t.Context()))
+	image, err := os.ReadFile(file.Name())
+	return image, tree.Corrected(), err
+}
+
+// parse takes layers in the form of imagetest.Layer, with a bar between two.
+func parse(words string) (layers [][]imagetest.Entry) {
+	for layer := range strings.SplitSeq(words, "|") {
+		layers = append(layers, imagetest.Layer(layer))
+	}
+	return layers
+}
+
+func flatten(t *testing.T, layers string) ([]byte, error) {
+	image, _, err := convert(t, rootfs.Current, parse(layers)...)
+	return image, err
 }
 
 // listing returns the files of an image in the same form.
@@ -100,6 +122,31 @@ func TestApply(t *testing.T) {
 	}
 }
 
+// The first listing is right. The second is what the edition First must still give.
+func TestApply_LetsNoWhiteoutFollowALinkOfItsLayer(t *testing.T) {
+	const lower, link = "cur/ cur/tool=0 v/ v/d/ v/d/a=1 v/tool=1 ", "cur->v "
+	const whole, less = "v/ v/d/ v/d/a=1 v/tool=1", "v/ v/d/ v/d/a=1"
+	for name, c := range map[string][3]string{
+		"of a file":         {"| cur->v cur/.wh.tool", link + whole, link + less},
+		"of a directory":    {"| cur->v cur/.wh.d", link + whole, link + "v/ v/tool=1"},
+		"further down":      {"| cur->/v cur/d/.wh.a", "cur->/v " + whole, "cur->/v v/ v/d/ v/tool=1"},
+		"that is opaque":    {"| cur->v cur/.wh..wh..opq", link + whole, link + "v/"},
+		"behind an old one": {"a->cur | cur->v a/.wh.tool", "a->cur " + link + whole, "a->cur " + link + less},
+		"before an old one": {"a->v | cur->a cur/.wh.tool", "a->v cur->a " + whole, "a->v cur->a " + less},
+		"with a hard link":  {"a->v | cur=>a cur/.wh.tool", "a->v cur=>a " + whole, "a->v cur=>a " + less},
+		"before the link":   {"| cur/.wh.tool cur->v", link + whole, link + whole},
+		"of nothing":        {"| cur->v cur/.wh.none", link + whole, link + whole},
+		"in a later layer":  {"| cur->v | cur/.wh.tool", link + less, link + less},
+	} {
+		image, corrected, err := convert(t, rootfs.Current, parse(lower+c[0])...)
+		first, _, firstErr := convert(t, rootfs.First, parse(lower+c[0])...)
+		must(t, errors.Join(err, firstErr))
+		if got := [3]string{c[0], listing(t, image), listing(t, first)}; got != c || corrected != (c[1] != c[2]) {
+			t.Errorf("%s: %q, want %q; corrected is %t", name, got, c, corrected)
+		}
+	}
+}
+
 func TestApply_Refuses(t *testing.T) {
 	for layers, want := range map[string]string{
 		"a=>b": "hard link to b", "d/ a=>d": "hard link to d", "a=1 a/b=2": "no directory",
@@ -113,8 +160,8 @@ func TestApply_Refuses(t *testing.T) {
 	}
 	var huge bytes.Buffer // has only the header
 	must(t, tar.NewWriter(&huge).WriteHeader(&tar.Header{Name: "a", Size: rootfs.MaxBytes + 1}))
-	err := rootfs.New(create(t)).Apply(t.Context(), &huge)
-	if !strings.Contains(fmt.Sprint(err), "more than 256") {
+	tree, _ := newTree(t, rootfs.Current)
+	if err := tree.Apply(t.Context(), &huge); !strings.Contains(fmt.Sprint(err), "more than 256") {
 		t.Errorf("a huge file: %v", err)
 	}
 }
@@ -130,7 +177,7 @@ func TestFinish_LinksNamesInLargeDirectories(t *testing.T) {
 	}
 }
 
-// crowd has more names than the library gets at a time, and hard links from its last directories to its first.
+// crowd has more names than a piece, and hard links from its last directories to its first.
 func crowd() []string {
 	words := []string{"d/"}
 	for i := range 250 {
@@ -162,6 +209,11 @@ func TestFinish_MakesEachPageOfAFileABlock(t *testing.T) {
 	if must(t, err); listing(t, image) != strings.Join(words, " ") {
 		t.Error("the files have other contents")
 	}
+	wantBlocks(t, image, contents...)
+}
+
+func wantBlocks(t *testing.T, image []byte, contents ...string) {
+	t.Helper()
 	blocks := map[[4096]byte]bool{}
 	for block := range slices.Chunk(image, 4096) {
 		blocks[[4096]byte(block)] = true
@@ -189,7 +241,7 @@ func TestFinish_LeavesNothingOfRemovedFiles(t *testing.T) {
 }
 
 // A checkpoint refers to blocks of an image. If a cache is purged, a later version must fill it with the same bytes.
-// So a change of this digest, also by a new version of the library, costs users their checkpoints.
+// So a change of this digest costs users their checkpoints.
 func TestFinish_AlwaysGivesTheSameBytes(t *testing.T) {
 	layers := "a=1 e/b=>a far->" + strings.Repeat("x", 4090) + " near->a empty gone=1 large=" + strings.Repeat("y", 5000)
 	layers += " " + strings.Join(crowd(), " ")
@@ -203,7 +255,8 @@ func TestFinish_AlwaysGivesTheSameBytes(t *testing.T) {
 func TestFinish_EndsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := rootfs.New(create(t)).Finish(ctx, create(t)); !errors.Is(err, context.Canceled) {
+	tree, _ := newTree(t, rootfs.Current)
+	if err := tree.Finish(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("after a cancellation: %v", err)
 	}
 }
@@ -212,8 +265,8 @@ func TestFinish_EndsWithItsContext(t *testing.T) {
 func FuzzApply(f *testing.F) {
 	f.Add(imagetest.Tar(f, imagetest.Layer("d/ d/a=1 b=>d/a c->d c/.wh.a c/e=2")))
 	f.Fuzz(func(t *testing.T, layer []byte) {
-		if tree := rootfs.New(create(t)); tree.Apply(t.Context(), bytes.NewReader(layer)) == nil {
-			must(t, tree.Finish(t.Context(), create(t)))
+		if tree, _ := newTree(t, rootfs.Current); tree.Apply(t.Context(), bytes.NewReader(layer)) == nil {
+			must(t, tree.Finish(t.Context()))
 		}
 	})
 }

@@ -95,7 +95,12 @@ func (l *layered) StopSignal(context.Context) (string, error) { return l.signal,
 
 // Write implements Image.
 func (l *layered) Write(ctx context.Context, to rootfs.Target, p Progress) (Root, error) {
-	tree, done := rootfs.New(to.Image), int64(0)
+	tree, err := rootfs.New(to)
+	if err != nil {
+		return Root{}, err
+	}
+	defer tree.Close()
+	var done int64
 	for i, layer := range l.layers {
 		stored, err := layer.open()
 		if err == nil {
@@ -110,7 +115,9 @@ func (l *layered) Write(ctx context.Context, to rootfs.Target, p Progress) (Root
 			return Root{}, fmt.Errorf("layer %d of %d: %w", i+1, len(l.layers), err)
 		}
 	}
-	return l.root, tree.Finish(ctx, to.Scratch)
+	root := l.root
+	root.Corrected = tree.Corrected()
+	return root, tree.Finish(ctx)
 }
 
 // blame calls a layer damaged only if it could be read, and its content could be stored.
