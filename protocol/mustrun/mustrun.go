@@ -49,7 +49,7 @@ const (
 	SSH        Tier = "ssh"         // ssh, scp, sshd and rsync in PATH
 	Prometheus Tier = "prometheus"  // prometheus, promtool and curl in PATH
 	Browser    Tier = "browser"     // chromium and chromedriver in PATH
-	Containers Tier = "containers"  // umoci, skopeo, docker-registry and mksquashfs in PATH
+	Containers Tier = "containers"  // umoci, skopeo, docker-registry, mksquashfs and fsck.erofs in PATH
 	OVMF       Tier = "ovmf"        // UEFI firmware for guests, see OVMFCode
 	GuestImage Tier = "guest-image" // a kernel and an initrd to boot, see GuestDir
 )

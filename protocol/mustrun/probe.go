@@ -50,7 +50,7 @@ func probe(tier Tier) error {
 	case Prometheus:
 		return inPath("prometheus", "promtool", "curl")
 	case Containers:
-		return inPath("umoci", "skopeo", "docker-registry", "mksquashfs")
+		return inPath("umoci", "skopeo", "docker-registry", "mksquashfs", "fsck.erofs")
 	case Browser:
 		return inPath("chromium", "chromedriver")
 	case Site:

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,6 +20,7 @@ import (
 func TestPull_PacksSmallFiles(t *testing.T) {
 	mustrun.Need(t, mustrun.Containers, mustrun.Loop)
 	all, random := layers(), rand.New(rand.NewPCG(2, 2))
+	all[0] = slices.DeleteFunc(all[0], func(e imagetest.Entry) bool { return strings.HasPrefix(e.Name, "more/") })
 	small := imagetest.Layer("small/ small/+=1 small/.-=2 small/.0=3")
 	for _, i := range random.Perm(17_000) { // more than are sorted at a time
 		e := imagetest.Layer(fmt.Sprint("small/", i))[0]
