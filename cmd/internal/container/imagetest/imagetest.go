@@ -96,7 +96,8 @@ func (l *Layout) Path(d v1.Descriptor) string {
 	return filepath.Join(l.Dir, "blobs", d.Digest.Algorithm, d.Digest.Hex)
 }
 
-func (l *Layout) blob(kind types.MediaType, data []byte) v1.Descriptor {
+// Blob stores a part of an image.
+func (l *Layout) Blob(kind types.MediaType, data []byte) v1.Descriptor {
 	d := v1.Descriptor{MediaType: kind, Size: int64(len(data)), Digest: digestOf(data)}
 	Must(l.t, os.WriteFile(l.Path(d), data, 0o600))
 	return d
@@ -106,7 +107,7 @@ func (l *Layout) blob(kind types.MediaType, data []byte) v1.Descriptor {
 func Document[T any](l *Layout, kind types.MediaType, value T) v1.Descriptor {
 	data, err := json.Marshal(value)
 	Must(l.t, err)
-	return l.blob(kind, data)
+	return l.Blob(kind, data)
 }
 
 // Image stores the configuration and layers of an image whose program is /solve. kind says how layers are compressed.
@@ -118,8 +119,11 @@ func (l *Layout) Image(architecture string, kind types.MediaType, layers ...[]En
 	}
 	for _, entries := range layers {
 		data := Tar(l.t, entries)
+		if kind == SquashfsLayer {
+			data = Squashfs(l.t, entries)
+		}
 		config.RootFS.DiffIDs = append(config.RootFS.DiffIDs, digestOf(data))
-		m.Layers = append(m.Layers, l.blob(kind, l.compress(kind, data)))
+		m.Layers = append(m.Layers, l.Blob(kind, l.compress(kind, data)))
 	}
 	m.Config = Document(l, types.OCIConfigJSON, config)
 	return m
