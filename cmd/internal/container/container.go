@@ -39,14 +39,17 @@ Commands that start containers do that by themselves, but a compute node may not
 reach a registry. It needs no root, container engine or coordinator. SOURCE is
 one of these:
 
-  PATH                       a SIF, an OCI layout or archive, or "docker save"
+  PATH                       a SIF or OCI-SIF, enroot's .sqsh, an old .simg,
+                             an OCI layout or archive, or "docker save"
   oci:PATH:TAG               one of several images in a layout or archive
   docker-archive:PATH:TAG    the same for "docker save"
   docker://NAME              in a registry, with TLS unless it is on loopback
 
-A registry gets the credentials that Apptainer, Docker or Podman would use. A
+A registry gets the credentials that Apptainer, Podman or Docker has for it. A
 tag always needs the registry, but a cached NAME@sha256:DIGEST does not. That is
 the registry's digest, and not the one in the output, which is the image's ID.
+A download goes on after a broken connection. If the command fails or is ended,
+the next one within two days continues it.
 
 The result goes to a cache: a directory of yours, or root's with the mode 1777.
 Each user has a private one in it. An image is converted only once, even if many
@@ -54,7 +57,8 @@ commands ask for it at the same time. No command removes an image, because
 checkpoints may depend on it.
 
 The image must be for linux/amd64, and not encrypted. All its layers together
-may have 256 GiB and 2,000,000 files. Each file takes about 1 KiB of memory.`
+may have 256 GiB and 2,000,000 files. Converting takes up to 256 MiB of memory,
+plus the window of a layer from "zstd --long", which may have up to 2 GiB.`
 
 // Command returns the command "container" with its subcommands.
 func Command(op *verb.Operator) *cobra.Command {
@@ -67,7 +71,7 @@ func Command(op *verb.Operator) *cobra.Command {
   fermata container pull docker://debian:12 -o json`,
 		Args: verb.Names("SOURCE"),
 		RunE: func(c *cobra.Command, args []string) error {
-			op.Env.OnInterrupt("the cache stays as it was")
+			op.Env.OnInterrupt("the cache gets no image, but the next pull continues a download")
 			var e cache.Entry
 			own, err := cacheFor(op, shared)
 			if err == nil {
@@ -132,6 +136,7 @@ func pull(ctx context.Context, op *verb.Operator, own cache.Cache, name string) 
 	}
 	defer display.Close()
 	defer op.Env.RedirectNotices(display)()
+	source.Notify(image, op.Env.Notice)
 	announce := sync.OnceFunc(func() { op.Env.Notice("putting %s into the cache", text.Shown(name)) })
 	e, err = own.Get(ctx, image, func(step string, done, total int64) {
 		announce()

@@ -10,6 +10,7 @@
 //	KIND-SHA256         a kernel or a RAM disk
 //	.lock-IDENTITY      lets one process convert, while the others wait
 //	.new-IDENTITY-…     becomes NAME by a rename
+//	.new-IDENTITY-kept  what has arrived from a registry, until the entry exists
 //
 // Only speed depends on the locks, because some file systems keep them for each node, or have none.
 package cache
@@ -108,10 +109,12 @@ func (c Cache) path(names ...string) string {
 
 // Get returns the entry of an image, and converts that if it is missing. It calls waits if another process does so.
 func (c Cache) Get(ctx context.Context, image source.Image, p source.Progress, waits func()) (Entry, error) {
+	release := c.keepLayers(image)
 	e, err := c.get(ctx, image, p, waits)
 	if err != nil {
 		return e, err
 	}
+	release()
 	if e.StopSignal, e.SignalUnknown = stopSignal(ctx, filepath.Dir(e.Path), image); e.SignalUnknown != nil {
 		return e, ctx.Err()
 	}

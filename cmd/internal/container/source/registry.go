@@ -1,16 +1,12 @@
 package source
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"io"
-	"io/fs"
-	"net"
 	"net/http"
-	"os"
-	"path/filepath"
+	"slices"
+	"syscall"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/authn"
@@ -19,95 +15,47 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 
-	"fermata/cmd/internal/container/rootfs"
+	"fermata/cmd/internal/container/source/login"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
+	"fermata/protocol/wait"
 )
 
-// registry is the store of one repository.
+// pauses come before the repetitions of a request that brings nothing. They outlast the restart of a proxy.
+var pauses = []time.Duration{
+	0, time.Second, 2 * time.Second, 4 * time.Second, 8 * time.Second, 15 * time.Second, 30 * time.Second,
+}
+
+// firstPauses is how many of them a registry gets that has not answered yet.
+const firstPauses = 3
+
+// registry sends requests about one repository, one at a time.
 type registry struct {
-	ctx        context.Context
-	puller     *remote.Puller
-	repository name.Repository
-	link       *http.Transport
+	name    name.Repository
+	link    *http.Transport
+	guarded *fragile // over link
+	logins  *login.Search
+	pauses  []time.Duration
+	notice  func(format string, args ...any)
+
+	credentials authn.Authenticator // nil until they are needed
+	session     *session            // with these
+	answered    bool                // a request has succeeded
 }
 
-func openRegistry(ctx context.Context, image string, getenv func(string) string) (_ Image, err error) {
-	ref, err := name.ParseReference(image)
-	if err != nil {
-		return nil, fault.Wrap(fault.Invalid, err, "")
-	}
-	r := &registry{ctx: ctx, repository: ref.Context(), link: remote.DefaultTransport.(*http.Transport).Clone()}
-	r.link.ResponseHeaderTimeout = patience
-	defer func() {
-		if err != nil {
-			r.link.CloseIdleConnections()
-		}
-	}()
-	keys := authn.NewMultiKeychain(apptainerKeys(getenv), authn.DefaultKeychain)
-	r.puller, err = remote.NewPuller(remote.WithAuthFromKeychain(keys), remote.WithTransport(onlyTLS{r.link}))
-	if err != nil {
-		return nil, err
-	}
-	top, err := r.pin(ref)
-	if err != nil {
-		return nil, err
-	}
-	if top.Algorithm != "sha256" {
-		return nil, fault.New(fault.Invalid, "its digest is no SHA-256")
-	}
-	return &pinned{registry: r, top: top}, nil
+// session has agreed with a registry on how to authenticate. It renews its token.
+type session struct {
+	manifests *remote.Puller
+	blobs     *http.Client // the library cannot ask for a range
 }
 
-// pin returns the digest of the manifest or index that a reference names. Only a tag needs the registry.
-func (r *registry) pin(ref name.Reference) (v1.Hash, error) {
-	if digest, is := ref.(name.Digest); is {
-		top, err := v1.NewHash(digest.DigestStr())
-		return top, fault.Wrap(fault.Invalid, err, "")
+func newRegistry(repository name.Repository, getenv func(string) string) *registry {
+	link := remote.DefaultTransport.(*http.Transport).Clone()
+	link.ResponseHeaderTimeout = maxSilence
+	return &registry{
+		name: repository, link: link, guarded: &fragile{link, maxSilence}, logins: login.For(repository, getenv),
+		pauses: pauses, notice: func(string, ...any) {},
 	}
-	head, err := r.puller.Head(r.ctx, ref) // Docker Hub does not count this as a pull
-	if err == nil && head.Digest.Algorithm == "sha256" {
-		return head.Digest, nil
-	}
-	if _, unanswered := errors.AsType[net.Error](err); unanswered {
-		return v1.Hash{}, fault.WithHint(classified(err), "a cached image needs no registry if you write NAME@sha256:…")
-	}
-	whole, err := r.puller.Get(r.ctx, ref) // not each registry tells the digest, and only this refusal has a reason
-	if err != nil {
-		return v1.Hash{}, classified(err)
-	}
-	return whole.Digest, nil
-}
-
-// pinned is an image in a registry, of which only the digest is known.
-type pinned struct {
-	*registry
-	top     v1.Hash
-	written Image // nil before Write
-}
-
-// Identity implements Image.
-func (i *pinned) Identity() string { return i.top.Hex }
-
-// Write implements Image.
-func (i *pinned) Write(ctx context.Context, to rootfs.Target, p Progress) (Root, error) {
-	image, err := resolve(i.registry, manifest{Manifests: []v1.Descriptor{{Digest: i.top}}})
-	if err != nil {
-		return Root{}, err
-	}
-	i.written = image
-	return image.Write(ctx, to, p)
-}
-
-// StopSignal implements Image.
-func (i *pinned) StopSignal(ctx context.Context) (_ string, err error) {
-	image, r := i.written, *i.registry
-	if r.ctx = ctx; image == nil {
-		if image, err = resolve(&r, manifest{Manifests: []v1.Descriptor{{Digest: i.top}}}); err != nil {
-			return "", err
-		}
-	}
-	return image.StopSignal(ctx)
 }
 
 func (r *registry) Close() error {
@@ -115,121 +63,133 @@ func (r *registry) Close() error {
 	return nil
 }
 
-func (r *registry) manifest(d v1.Descriptor) ([]byte, error) {
-	m, err := r.puller.Get(r.ctx, r.repository.Digest(d.Digest.String()))
-	if err != nil {
-		return nil, classified(err)
-	}
-	return m.Manifest, verify(m.Manifest, d) // the library believes a registry that calls a manifest signed
-}
-
-func (r *registry) blob(d v1.Descriptor) (blob, error) {
-	return blob{d.Size, func() (io.ReadCloser, error) {
-		ctx, cancel := context.WithCancelCause(r.ctx)
-		body := &download{ctx: ctx, end: cancel}
-		layer, err := r.puller.Layer(ctx, r.repository.Digest(d.Digest.String()))
+// ask repeats a request with the user's next credentials while it is denied, and after a pause while that may help.
+func (r *registry) ask(ctx context.Context, request func(*session) error) error {
+	for failures := 0; ; {
+		err := r.connect(ctx)
 		if err == nil {
-			body.ReadCloser, err = layer.Compressed()
+			err = request(r.session)
 		}
-		if err != nil {
-			cancel(nil)
-			return nil, classified(err)
+		switch status := statusOf(err); {
+		case err == nil:
+			r.answered = true
+			return nil
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case status == http.StatusUnauthorized || status == http.StatusForbidden:
+			next := r.logins.Next(ctx)
+			if next == nil {
+				return fault.WithHint(fault.New(fault.Denied, "%s (%s)", said(err), r.logins),
+					"check the name, and log in with apptainer registry login, docker login or podman login")
+			}
+			r.credentials, r.session = next, nil
+		case status == http.StatusNotFound:
+			return fault.New(fault.NotFound, "%s", said(err))
+		case !r.mayPass(err) || failures == len(r.pauses) || !r.answered && failures == firstPauses:
+			return fault.New(fault.Unavailable, "%s", said(err))
+		default:
+			pause := r.pauses[failures]
+			if failures++; pause > 0 {
+				r.notice("%s; trying again in %s", said(err), pause)
+			}
+			if wait.For(ctx, pause) != nil {
+				return ctx.Err()
+			}
 		}
-		return body, nil
-	}}, nil
-}
-
-// patience is how long a registry may be silent.
-const patience = 2 * time.Minute
-
-// download is the content of a blob.
-type download struct {
-	io.ReadCloser
-	ctx context.Context
-	end context.CancelCauseFunc
-}
-
-// Read implements io.Reader.
-func (d *download) Read(p []byte) (int, error) {
-	defer time.AfterFunc(patience, func() { d.end(errors.New("the registry has fallen silent")) }).Stop()
-	n, err := d.ReadCloser.Read(p)
-	if err == nil || errors.Is(err, io.EOF) {
-		return n, err
 	}
-	return n, classified(cmp.Or(context.Cause(d.ctx), err))
 }
 
-// Close implements io.Closer.
-func (d *download) Close() error {
-	defer d.end(nil)
-	return d.ReadCloser.Close()
-}
-
-// classified returns an error of a request in a form that is safe to show.
-func classified(err error) error {
-	if errors.Is(err, context.Canceled) {
+func (r *registry) connect(ctx context.Context) error {
+	if r.session != nil {
+		return nil
+	}
+	if r.credentials == nil {
+		r.credentials = r.logins.Next(ctx)
+	}
+	scopes := []string{r.name.Scope(transport.PullScope)}
+	link, err := transport.NewWithContext(ctx, r.name.Registry, r.credentials, onlyTLS{r.guarded}, scopes)
+	if err != nil {
 		return err
 	}
-	said, status := text.Shown(text.Clip(text.OneLine(err), 500)), 0
-	if refusal, is := errors.AsType[*transport.Error](err); is {
-		status = refusal.StatusCode
-	}
-	switch status {
-	case http.StatusUnauthorized, http.StatusForbidden:
-		return fault.WithHint(fault.New(fault.Denied, "%s", said),
-			"check the name, and log in with apptainer registry login, docker login or podman login")
-	case http.StatusNotFound:
-		return fault.New(fault.NotFound, "%s", said)
-	}
-	return fault.New(fault.Unavailable, "%s", said)
-}
-
-// maxRedirects is the limit of net/http, which the library lifts.
-const maxRedirects = 10
-
-// onlyTLS refuses plain HTTP beyond this machine. The library falls back to it in private networks, with credentials.
-type onlyTLS struct{ http.RoundTripper }
-
-// RoundTrip implements http.RoundTripper.
-func (o onlyTLS) RoundTrip(r *http.Request) (*http.Response, error) {
-	if host := r.URL.Hostname(); r.URL.Scheme != "https" && host != "localhost" && !net.ParseIP(host).IsLoopback() {
-		return nil, errors.New("only a registry on this machine may do without TLS")
-	}
-	redirects := 0
-	for before := r.Response; before != nil && before.Request != nil; before = before.Request.Response {
-		if redirects++; redirects > maxRedirects {
-			return nil, errors.New("the registry redirects for ever")
-		}
-	}
-	return o.RoundTripper.RoundTrip(r)
-}
-
-// apptainerKeys finds credentials where Apptainer does, given the environment.
-type apptainerKeys func(string) string
-
-// Resolve implements authn.Keychain.
-func (getenv apptainerKeys) Resolve(r authn.Resource) (authn.Authenticator, error) {
-	if user := getenv("APPTAINER_DOCKER_USERNAME"); user != "" {
-		return &authn.Basic{Username: user, Password: getenv("APPTAINER_DOCKER_PASSWORD")}, nil
-	}
-	dir := cmp.Or(getenv("APPTAINER_CONFIGDIR"), filepath.Join(cmp.Or(getenv("HOME"), "/"), ".apptainer"))
-	path := filepath.Join(dir, "docker-config.json")
-	var file struct{ Auths map[string]authn.AuthConfig }
-	data, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return authn.Anonymous, nil
-	}
+	puller, err := remote.NewPuller(remote.WithTransport(link))
 	if err == nil {
-		err = json.Unmarshal(data, &file)
+		r.session = &session{puller, &http.Client{Transport: link, CheckRedirect: notInwards}}
 	}
-	if err != nil {
-		return nil, fault.Wrap(fault.Invalid, err, "read %s", path)
+	return err
+}
+
+// passing are the statuses of a registry that is busy, and of a proxy that cannot reach it. 499 is nginx's, and 522 is
+// Cloudflare's.
+var passing = []int{408, 429, 499, 500, 502, 503, 504, 522}
+
+// mayPass does not wait for a registry that was never reached, because many compute nodes reach none.
+func (r *registry) mayPass(err error) bool {
+	if status := statusOf(err); status != 0 {
+		return slices.Contains(passing, status)
 	}
-	for key, config := range file.Auths {
-		if known, err := name.NewRegistry(key); key == authn.DefaultAuthKey && r.RegistryStr() == name.DefaultRegistry ||
-			err == nil && known.RegistryStr() == r.RegistryStr() {
-			return authn.FromConfig(config), nil
+	_, isBroken := errors.AsType[broken](err)
+	return isBroken &&
+		(r.answered || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET))
+}
+
+// statusOf returns 0 unless an error is the answer of a registry.
+func statusOf(err error) int {
+	if refusal, is := errors.AsType[*transport.Error](err); is {
+		return refusal.StatusCode
+	}
+	return 0
+}
+
+// said returns an error of a request in a form that is safe to show.
+func said(err error) string { return text.Shown(text.Clip(text.OneLine(err), 500)) }
+
+// pin returns the digest of the manifest or index that a reference names. Only a tag needs the registry.
+func (r *registry) pin(ctx context.Context, ref name.Reference) (top v1.Hash, err error) {
+	if digest, is := ref.(name.Digest); is {
+		top, err := v1.NewHash(digest.DigestStr())
+		return top, fault.Wrap(fault.Invalid, err, "")
+	}
+	err = r.ask(ctx, func(s *session) error {
+		head, err := s.manifests.Head(ctx, ref) // Docker Hub does not count this as a pull
+		if err == nil && head.Digest.Algorithm == "sha256" {
+			top = head.Digest
+			return nil
 		}
+		if _, unanswered := errors.AsType[broken](err); unanswered {
+			return err
+		}
+		whole, err := s.manifests.Get(ctx, ref) // not each registry tells the digest, and only this refusal has a reason
+		if err == nil {
+			top = whole.Digest
+		}
+		return err
+	})
+	if fault.ClassOf(err) == fault.Unavailable {
+		err = fault.WithHint(err, "a cached image needs no registry if you write NAME@sha256:…")
 	}
-	return authn.Anonymous, nil
+	return top, err
+}
+
+// repository is the store of a registry, for the time of one conversion.
+type repository struct {
+	*registry
+	ctx  context.Context
+	kept *kept
+}
+
+func (r repository) manifest(d v1.Descriptor) (data []byte, _ error) {
+	if err := r.ask(r.ctx, func(s *session) error {
+		m, err := s.manifests.Get(r.ctx, r.name.Digest(d.Digest.String()))
+		if err == nil {
+			data = m.Manifest
+		}
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	return data, verify(data, d) // the library believes a registry that calls a manifest signed
+}
+
+func (r repository) blob(d v1.Descriptor) (blob, error) {
+	return blob{size: d.Size, open: func() (io.ReadCloser, error) { return r.download(d) }}, nil
 }

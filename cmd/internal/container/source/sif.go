@@ -13,9 +13,9 @@ import (
 	"os"
 
 	"github.com/apptainer/sif/v2/pkg/sif"
-	"golang.org/x/sys/unix"
 
 	"fermata/cmd/internal/container/rootfs"
+	"fermata/cmd/internal/container/source/squashfs"
 	"fermata/protocol/fault"
 )
 
@@ -29,13 +29,13 @@ func isSIF(head []byte) bool { return bytes.HasPrefix(head[sifMagicAt:], []byte(
 
 // sifImage has a file system already. It is copied, because the file may be built again while guests depend on it.
 type sifImage struct {
-	*os.File
+	stamped
 	partition *io.SectionReader
-	stamp     string
 }
 
-func openSIF(f *os.File, head []byte) (Image, error) {
-	stamp, size, err := stampOf(f, head)
+// openSIF needs tag only for an OCI-SIF.
+func openSIF(f *os.File, head []byte, tag string) (Image, error) {
+	file, size, err := stamp(f, head)
 	if err != nil {
 		return nil, err
 	}
@@ -54,8 +54,12 @@ func openSIF(f *os.File, head []byte) (Image, error) {
 		return nil, fault.New(fault.Invalid, "it has an overlay, whose changes would be missing; build a SIF without one")
 	}
 	d, err := whole.GetDescriptor(sif.WithPartitionType(sif.PartPrimSys))
-	if err != nil {
-		return nil, fault.New(fault.Invalid, "it has no single partition with a system; build it with apptainer build")
+	if indexes, _ := whole.GetDescriptors(sif.WithDataType(sif.DataOCIRootIndex)); err != nil && len(indexes) > 0 {
+		return openOCISIF(f, size, whole, tag)
+	} else if err != nil {
+		return nil, fault.WithHint(
+			fault.New(fault.Invalid, "it has no single partition with a system, and is no OCI-SIF either"),
+			"build it with apptainer build")
 	}
 	kind, _, is, err := d.PartitionMetadata()
 	switch {
@@ -70,8 +74,30 @@ func openSIF(f *os.File, head []byte) (Image, error) {
 	case d.Size() > size-d.Offset():
 		return nil, fault.New(fault.Corrupt, "it is truncated: it has %d of %d bytes", size, d.Offset()+d.Size())
 	}
-	image := &sifImage{f, io.NewSectionReader(f, d.Offset(), d.Size()), stamp}
+	image := &sifImage{file, io.NewSectionReader(f, d.Offset(), d.Size())}
 	return image, cmp.Or(wantArchitecture("linux", is), wantSquashfs(image.partition))
+}
+
+// openOCISIF reads the OCI layout that SingularityCE keeps in the objects of a SIF.
+func openOCISIF(f *os.File, size int64, whole *sif.FileImage, tag string) (Image, error) {
+	objects, err := whole.GetDescriptors()
+	if err != nil {
+		return nil, fault.Wrap(fault.Invalid, err, "")
+	}
+	a := archive{f, map[string]member{}}
+	for _, d := range objects {
+		name := "/" + indexFile
+		if digest, err := d.OCIBlobDigest(); err == nil && d.DataType() == sif.DataOCIBlob {
+			name = blobName(digest)
+		} else if d.DataType() != sif.DataOCIRootIndex {
+			continue
+		}
+		if d.Offset() < 0 || d.Size() < 0 || d.Size() > size-d.Offset() {
+			return nil, fault.New(fault.Corrupt, "it is truncated, or its header is damaged")
+		}
+		a.members[name] = member{offset: d.Offset(), size: d.Size()}
+	}
+	return openLocal(a, tag)
 }
 
 // wantSquashfs looks at the magic number and at bytes_used (fs/squashfs/squashfs_fs.h in Linux). A SIF has no checksum.
@@ -80,51 +106,22 @@ func wantSquashfs(partition *io.SectionReader) error {
 	if _, err := partition.ReadAt(super, 0); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	if !bytes.HasPrefix(super, []byte("hsqs")) || binary.LittleEndian.Uint64(super[40:]) > uint64(partition.Size()) {
+	if !bytes.HasPrefix(super, []byte(squashfs.Magic)) || binary.LittleEndian.Uint64(super[40:]) > uint64(partition.Size()) {
 		return fault.New(fault.Corrupt, "its file system is damaged")
 	}
 	return nil
 }
 
-// stampOf returns a digest that changes whenever the file does, and is the same on all nodes.
-func stampOf(f *os.File, head []byte) (stamp string, size int64, _ error) {
-	var st unix.Stat_t
-	err := unix.Fstat(int(f.Fd()), &st)
-	return fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, head, st.Ino, st.Size, st.Mtim, st.Ctim))), st.Size, err
-}
-
-// Identity implements Image. It spares each task of a job from reading the whole file.
-func (s *sifImage) Identity() string { return s.stamp }
-
-// StopSignal implements Image.
-func (*sifImage) StopSignal(context.Context) (string, error) { return "", nil }
-
-// SIFPath returns the file of an image, if that is a SIF.
-func SIFPath(image Image) (path string, is bool) {
-	if s, is := image.(*sifImage); is {
-		return s.Name(), true
-	}
-	return "", false
-}
-
 // Write implements Image.
 func (s *sifImage) Write(ctx context.Context, to rootfs.Target, p Progress) (Root, error) {
-	sum, done, total := sha256.New(), int64(0), s.partition.Size()
-	from := &watched{ctx: ctx, from: io.NewSectionReader(s.partition, 0, total), tell: func(n int) {
-		done += int64(n)
-		p("copy", done, total)
-	}}
-	if _, err := io.CopyBuffer(io.MultiWriter(to.Image, sum), from, make([]byte, 1<<20)); err != nil {
-		return Root{}, err
+	sum, total := sha256.New(), s.partition.Size()
+	from := counted(ctx, io.NewSectionReader(s.partition, 0, total), "copy", total, p)
+	done, err := io.CopyBuffer(io.MultiWriter(to.Image, sum), from, make([]byte, 1<<20))
+	if err == nil {
+		err = s.unchanged()
 	}
-	head := make([]byte, 512)
-	_, readErr := s.ReadAt(head, 0)
-	stamp, _, err := stampOf(s.File, head)
-	if err := errors.Join(readErr, err); err != nil {
-		return Root{}, err
-	}
-	if stamp != s.stamp || done != total {
-		return Root{}, fault.New(fault.Busy, "it has changed while it was read")
+	if err != nil || done != total {
+		return Root{}, cmp.Or(err, errChanged)
 	}
 	const page = 4096 // a disk ends at a whole sector
 	root := Root{Digest: fmt.Sprintf("%x", sum.Sum(nil)), FileSystem: "squashfs"}

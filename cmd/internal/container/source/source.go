@@ -1,5 +1,5 @@
-// Package source reads container images: a SIF, an OCI layout or archive, the output of "docker save", or a registry.
-// It writes each as one read-only file system.
+// Package source reads container images: a SIF, a Squashfs, an OCI layout or archive, the output of "docker save", or a
+// registry. It writes each as one read-only file system.
 package source
 
 import (
@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -31,7 +32,7 @@ type Process struct {
 
 // Root describes the file system of an image.
 type Root struct {
-	Digest     string  `json:"digest"`      // in hexadecimal: the SHA-256 of its configuration, or of a SIF's partition
+	Digest     string  `json:"digest"`      // in hexadecimal: the SHA-256 of its configuration, or of its Squashfs
 	FileSystem string  `json:"file_system"` // erofs or squashfs
 	Process    Process `json:"process"`
 	// Corrected says that the edition rootfs.First of the image lacks files. Only Write knows it.
@@ -39,7 +40,7 @@ type Root struct {
 }
 
 // IsApptainer reports whether the image follows Apptainer's conventions, and so has its entry point and environment in
-// /.singularity.d. Any other has them in Process.
+// /.singularity.d. Any other has them in Process, and is converted even if it comes as a Squashfs.
 func (r Root) IsApptainer() bool { return r.FileSystem == "squashfs" }
 
 // Progress learns how many bytes of a step are done.
@@ -58,8 +59,7 @@ type Image interface {
 	io.Closer
 }
 
-// Open opens the image that a user has named: by a path, or as skopeo and Apptainer do. ctx also ends later requests
-// to a registry.
+// Open opens the image that a user has named: by a path, or as skopeo and Apptainer do.
 func Open(ctx context.Context, name string, getenv func(string) string) (Image, error) {
 	scheme, rest, _ := strings.Cut(name, ":")
 	if _, err := os.Stat(name); err == nil || rest == "" {
@@ -85,11 +85,14 @@ func Open(ctx context.Context, name string, getenv func(string) string) (Image, 
 	return openPath(name, "")
 }
 
+// fileEndings show that a name is meant as a path.
+var fileEndings = []string{".sif", ".tar", ".sqsh", ".sqfs", ".squashfs", ".simg", ".img"}
+
 // openPath goes by the content. tag chooses among several images.
 func openPath(path, tag string) (image Image, err error) {
 	info, err := os.Stat(path)
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && (strings.HasSuffix(path, ".sif") || strings.HasSuffix(path, ".tar")):
+	case errors.Is(err, fs.ErrNotExist) && slices.Contains(fileEndings, filepath.Ext(path)):
 		return nil, fault.Wrap(fault.NotFound, err, "")
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fault.WithHint(fault.Wrap(fault.NotFound, err, ""), "for an image in a registry, write docker://NAME")
@@ -109,32 +112,48 @@ func openPath(path, tag string) (image Image, err error) {
 			err = errors.Join(err, f.Close())
 		}
 	}()
-	head := make([]byte, 512)
-	if _, err := f.ReadAt(head, 0); err != nil && !errors.Is(err, io.EOF) {
+	head, err := headOf(f)
+	if err != nil {
 		return nil, err
 	}
 	switch {
 	case isSIF(head):
-		return openSIF(f, head)
+		return openSIF(f, head, tag)
 	case bytes.HasPrefix(head[257:], []byte("ustar")):
 		a, err := openArchive(f)
 		if err != nil {
 			return nil, err
 		}
 		return openLocal(a, tag)
-	case bytes.HasPrefix(head, gzipMagic) || bytes.HasPrefix(head, zstdMagic):
+	case isSquashfs(head):
+		return openSquashfs(f, head)
+	case compressionOf(head) != uncompressed:
 		return nil, fault.New(fault.Invalid, "it is compressed as a whole; unpack it first, as with gunzip")
+	case isExt(f, head):
+		return nil, fault.WithHint(fault.New(fault.Invalid, "its file system is ext3 or ext4, and not Squashfs"),
+			"apptainer build NEW.sif OLD.img converts it")
 	}
 	return nil, errNoImage
 }
 
+// isExt knows the images of Singularity before 2.4 by s_magic (fs/ext4/ext4.h in Linux).
+func isExt(f *os.File, head []byte) bool {
+	magic := make([]byte, 2)
+	_, err := f.ReadAt(magic, int64(launchLine(head))+1080)
+	return err == nil && string(magic) == "\x53\xef"
+}
+
 var errNoImage = fault.WithHint(
-	fault.New(fault.Invalid, `it is no SIF, no OCI layout or archive, and no output of "docker save"`),
+	fault.New(fault.Invalid, `it is no SIF, no Squashfs, no OCI layout or archive, and no output of "docker save"`),
 	"apptainer build makes a SIF of a definition file or a sandbox")
 
 func wantArchitecture(system, is string) error {
-	if system == "linux" && is == architecture {
+	switch {
+	case system == "linux" && is == architecture:
 		return nil
+	case system == "" || is == "":
+		return fault.WithHint(fault.New(fault.Mismatch, "it does not say for which system and processor it is"),
+			`its configuration needs "os": "linux" and "architecture": "`+architecture+`"`)
 	}
 	return fault.New(fault.Mismatch, "it is for %s, but guests run linux/%s", text.Shown(text.Clip(system+"/"+is, 200)),
 		architecture)

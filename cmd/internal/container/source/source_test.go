@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/apptainer/sif/v2/pkg/sif"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -32,7 +33,16 @@ func convert(t *testing.T, name string) (root Root, content []byte, quick bool, 
 	if err != nil {
 		return root, nil, true, err
 	}
+	root, content, err = write(t, image)
+	return root, content, false, err
+}
+
+// write closes the image. It does not wait for a registry.
+func write(t *testing.T, image Image) (root Root, content []byte, err error) {
 	defer func() { must(t, image.Close()) }()
+	if i, is := image.(*pinned); is {
+		i.pauses = make([]time.Duration, len(pauses))
+	}
 	var files [2]*os.File
 	for i := range files {
 		files[i], err = os.Create(filepath.Join(t.TempDir(), "file"))
@@ -41,10 +51,10 @@ func convert(t *testing.T, name string) (root Root, content []byte, quick bool, 
 	}
 	to := rootfs.Target{Image: files[0], Scratch: files[1]}
 	if root, err = image.Write(t.Context(), to, func(string, int64, int64) {}); err != nil {
-		return root, nil, false, err
+		return root, nil, err
 	}
 	content, err = os.ReadFile(files[0].Name())
-	return root, content, false, err
+	return root, content, err
 }
 
 func archiveOf(t *testing.T, dir string) string {
@@ -152,6 +162,11 @@ func TestOpen_Refuses(t *testing.T) {
 		{fault.Invalid, "is no SIF", file("<html>")},
 		{fault.Invalid, "is no SIF", t.TempDir()},
 		{fault.Invalid, "gunzip", file("\x1f\x8b")},
+		{fault.Invalid, "gunzip", file("\x50\x2a\x4d\x18")},
+		{fault.Invalid, "ext3", file("#!/usr/bin/env run-singularity\n" + strings.Repeat("\x00", 1080) + "\x53\xef")},
+		{fault.Corrupt, "Squashfs is damaged", file("hsqs")},
+		{fault.Mismatch, "does not say for which", changed(func(l layout, m manifest) { *m = l.Image("", types.OCILayer) })},
+		{fault.Invalid, "overlay seal", changed(func(_ layout, m manifest) { m.Layers[0].MediaType = overlayLayer })},
 		{fault.Invalid, "no regular file", os.DevNull},
 		{fault.Mismatch, "linux/arm64", aSIF(sif.FsSquash, "arm64")},
 		{fault.Invalid, "encrypted", aSIF(sif.FsEncryptedSquashfs, "amd64")},
