@@ -5,9 +5,11 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 
+	"fermata/internal/signalname"
 	"fermata/protocol/fault"
 	"fermata/protocol/typed"
 )
@@ -39,6 +41,11 @@ type Container struct {
 	Env       []string // NAME=VALUE
 	User, Dir string   // empty: the image's
 	DiskBytes uint64   // size of the writable disk
+
+	App         string        // of a SIF; empty: none
+	NoTerminal  bool          // the program has no input, and a pipe to the console
+	StopSignal  string        // a name or a number; empty: the image's
+	StopTimeout time.Duration // between that signal and SIGKILL; 0: ten seconds
 }
 
 // HasContainers reports whether a guest is still a Container.
@@ -58,6 +65,7 @@ var (
 	// pathTransport begins an image that is a path. Any other URL is left as it is.
 	pathTransport = regexp.MustCompile(`^(?:oci|oci-archive|docker-archive):(?://)?`)
 	reference     = regexp.MustCompile(`\$\{?(\w+)`)
+	appForm       = regexp.MustCompile(`^\w[\w.+-]{0,254}$`)
 	variableForm  = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]*$`)
 )
 
@@ -68,7 +76,8 @@ func decodeContainer(at place) *Container {
 		c.Image = at.containerImage()
 		return c
 	}
-	f, _ := at.fields("image", "command", "args", "env", "user", "dir", "disk")
+	f, _ := at.fields("image", "command", "args", "env", "user", "dir", "disk", "app", "terminal", "stop_signal",
+		"stop_timeout")
 	if p, given := f["image"]; given {
 		c.Image = p.containerImage()
 	} else {
@@ -100,6 +109,22 @@ func decodeContainer(at place) *Container {
 	}
 	if p, given := f["disk"]; given {
 		c.DiskBytes = p.sizeBetween(minChanges, maxDisk-1<<30, diskStep)
+	}
+	if p, given := f["app"]; given {
+		if c.App, _ = p.argument(); !appForm.MatchString(c.App) {
+			p.problem("want the name of an app, as %%apprun has it")
+		}
+	}
+	if p, given := f["terminal"]; given {
+		c.NoTerminal = !p.boolean()
+	}
+	if p, given := f["stop_signal"]; given {
+		if c.StopSignal, _ = p.argument(); signalname.Parse(c.StopSignal) == 0 {
+			p.problem("want a signal, such as SIGINT")
+		}
+	}
+	if p, given := f["stop_timeout"]; given {
+		c.StopTimeout = p.duration(time.Second, time.Hour)
 	}
 	return c
 }
@@ -182,6 +207,11 @@ type fileContainer struct {
 	User    string    `yaml:"user,omitempty"`
 	Dir     string    `yaml:"dir,omitempty"`
 	Disk    string    `yaml:"disk"`
+
+	App         string        `yaml:"app,omitempty"`
+	Terminal    *bool         `yaml:"terminal,omitempty"`
+	StopSignal  string        `yaml:"stop_signal,omitempty"`
+	StopTimeout time.Duration `yaml:"stop_timeout,omitempty"`
 }
 
 func (c *Container) file() *fileContainer {
@@ -190,6 +220,10 @@ func (c *Container) file() *fileContainer {
 	}
 	f := &fileContainer{
 		Image: c.Image, Command: c.Command, Env: c.Env, User: c.User, Dir: c.Dir, Disk: formatSize(c.DiskBytes),
+		App: c.App, StopSignal: c.StopSignal, StopTimeout: c.StopTimeout,
+	}
+	if c.NoTerminal {
+		f.Terminal = new(false)
 	}
 	if c.Args != nil {
 		f.Args = &c.Args
