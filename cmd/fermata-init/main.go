@@ -13,6 +13,7 @@ import (
 	"syscall"
 
 	"fermata/cmd/internal/container/pid1"
+	"fermata/cmd/internal/container/pid1/environ"
 	"fermata/cmd/internal/container/pid1/launch"
 	"fermata/cmd/internal/container/pid1/process"
 	"fermata/cmd/internal/container/pid1/sshclient"
@@ -31,8 +32,9 @@ type entry struct {
 
 // programs are chosen by the name of a link; package initramfs makes these.
 var programs = map[string]entry{
-	"poweroff": {run: plain(func([]string) error { return syscall.Kill(1, pid1.PowerOff) })},
-	"reboot":   {run: plain(func([]string) error { return syscall.Kill(1, pid1.Reboot) })},
+	"halt":     {run: plain(shutdown("halt", pid1.PowerOff))},
+	"poweroff": {run: plain(shutdown("poweroff", pid1.PowerOff))},
+	"reboot":   {run: plain(shutdown("reboot", pid1.Reboot))},
 	"scontrol": {run: plain(srun.Control)},
 	"srun":     {run: srun.Guest{Self: plan.Init, SSH: plan.Commands + "/ssh", Dir: "/dev/shm"}.Main},
 	"ssh":      {run: sshclient.Main},
@@ -40,15 +42,16 @@ var programs = map[string]entry{
 
 // subcommands are chosen by the first argument.
 var subcommands = map[string]entry{
-	plan.DataArgument:    {run: plain(printData), anywhere: true},
-	plan.ExecArgument:    {run: become},
-	launch.EnterArgument: {run: launch.Enter},
-	plan.LaunchArgument:  {run: launch.Main},
-	plan.PrepareArgument: {run: plain(launch.Prepare)},
-	share.Command:        {run: plain(guest.Main), anywhere: true},
-	srun.NodeArgument:    {run: plain(srun.Node)},
-	srun.RankArgument:    {run: plain(srun.Rank)},
-	sshd.FilesArgument:   {run: plain(func([]string) error { return sshd.ServeFiles() })},
+	plan.DataArgument:     {run: plain(printData), anywhere: true},
+	plan.ExecArgument:     {run: become},
+	environ.PrintArgument: {run: environ.Print},
+	launch.EnterArgument:  {run: launch.Enter},
+	plan.LaunchArgument:   {run: launch.Main},
+	plan.PrepareArgument:  {run: plain(launch.Prepare)},
+	share.Command:         {run: plain(guest.Main), anywhere: true},
+	srun.NodeArgument:     {run: plain(srun.Node)},
+	srun.RankArgument:     {run: plain(srun.Rank)},
+	sshd.FilesArgument:    {run: plain(func([]string) error { return sshd.ServeFiles() })},
 }
 
 func main() {
@@ -91,6 +94,17 @@ func plain(run func(args []string) error) func([]string) int {
 			return fail(1, err)
 		}
 		return 0
+	}
+}
+
+// shutdown returns a command that signals the init. In the place of the image's BusyBox, it keeps that program's -f.
+func shutdown(name string, request syscall.Signal) func([]string) error {
+	return func(args []string) error {
+		forced := slices.ContainsFunc(args, func(a string) bool { return a == "-f" || a == "-nf" || a == "-fn" })
+		if forced && filepath.IsAbs(os.Args[0]) && filepath.Dir(os.Args[0]) != plan.Commands {
+			return syscall.Exec(plan.BusyBox, append([]string{name}, args...), nil)
+		}
+		return syscall.Kill(1, request)
 	}
 }
 

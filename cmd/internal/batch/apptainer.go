@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -16,7 +17,6 @@ import (
 	"fermata/cmd/internal/surroundings"
 	"fermata/cmd/internal/surroundings/capture"
 	"fermata/cmd/internal/verb"
-	"fermata/coordinator/spec"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 )
@@ -59,6 +59,9 @@ func newApptainerCommand(o *verb.Operator) *cobra.Command {
   fermata run --key 4711 --deliver solver.sif ./job.sh`,
 		Args: r.takeImageAndCommand,
 		RunE: func(c *cobra.Command, _ []string) error {
+			for _, name := range []string{"APPTAINER_APP", "APPTAINER_APPNAME", "SINGULARITY_APP", "SINGULARITY_APPNAME"} {
+				r.script.container.App = cmp.Or(r.script.container.App, o.Env.Getenv(name))
+			}
 			if o.Env.Getenv("SLURM_JOB_ID") != "" && !c.Flags().Changed("job") {
 				for _, name := range []string{"nodes", "launcher", "requeue", "time"} {
 					if c.Flags().Changed(name) {
@@ -112,14 +115,6 @@ func (a *apptainer) words() []string {
 		return nil
 	}
 	return slices.Concat(a.Env, a.EnvFiles, []string{a.Dir})
-}
-
-// adapt lets the job log in as root, whose home no bind can hide. The command itself runs as the job's user.
-func (*apptainer) adapt(s *spec.Spec) {
-	for _, g := range s.Guests {
-		g.Container.User, g.Container.Dir = "0:0", "/"
-		g.Container.Env = []string{"HOME=" + path.Join(share.Base, "home")}
-	}
 }
 
 // surround gives the script this process's surroundings, and returns the binds that come before those of the user.

@@ -43,10 +43,11 @@ func (f *containerFlags) add(c *cobra.Command) {
 	c.Flags().Uint32Var(&f.VCPUs, "vcpus", 0, "`N` processors for each container")
 	c.Flags().StringVar(&f.CPU, "cpu", "", "CPU `MODEL` of QEMU for each container, or host")
 	c.Flags().StringVar(&f.DiskSize, "disk-size", "", "`SIZE` of each container's disk")
+	c.Flags().StringVar(&f.App, "app", "", "`NAME` of an app in a SIF")
 }
 
 func (*containerFlags) check(c *cobra.Command) error {
-	for _, name := range []string{"memory", "vcpus", "cpu", "disk-size"} {
+	for _, name := range []string{"memory", "vcpus", "cpu", "disk-size", "app"} {
 		if c.Flags().Changed(name) && !c.Flags().Changed("container") {
 			return errors.New(c.CommandPath() + ": --" + name + " needs --container")
 		}
@@ -97,6 +98,9 @@ func settingsOf(s *spec.Spec) string {
 	for _, g := range s.Guests {
 		if c := g.Container; c != nil { // images has the content of its source
 			_, _ = fmt.Fprintf(sum, "%q %q %q %q %q %d %q\n", c.Command, c.Args, c.Env, c.User, c.Dir, c.DiskBytes, *g.CloudInit)
+			if c.App != "" || c.StopSignal != "" || c.StopTimeout != 0 { // the sums of older jobs lack these
+				_, _ = fmt.Fprintf(sum, "%q %q %d\n", c.App, c.StopSignal, c.StopTimeout)
+			}
 		}
 	}
 	return fmt.Sprintf("%x", sum.Sum(nil))
@@ -115,7 +119,9 @@ func (r *runner) resolve(ctx context.Context, s *spec.Spec) (*containers, error)
 		return nil, err
 	}
 	use := plan.Job
-	if r.script.Command != nil {
+	if r.apptainer != nil {
+		use = plan.Exec
+	} else if r.script.Command != nil {
 		use = plan.Host
 	}
 	c := &containers{now: booted{Job: r.id, Use: use, Settings: settingsOf(s), Written: string(written)}}

@@ -146,9 +146,6 @@ func (r *runner) prepare(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if r.apptainer != nil {
-		r.apptainer.adapt(s)
-	}
 	if !s.HasContainers() {
 		r.request.SpecYaml, err = s.Encode()
 	} else if r.containers, err = r.resolve(ctx, s); err == nil {

@@ -251,7 +251,7 @@ func (r *runner) signature() signature {
 	s := &r.script
 	what := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q %q %q %q %q %q %q",
 		dir, r.request.Key, s.specFile, s.container.Image, s.Command, s.In, r.variables(), fileOf("0"), s.binds,
-		r.apptainer.words(), r.env.Getenv(order.Variable)))
+		append(r.apptainer.words(), strings.Fields(s.container.App)...), r.env.Getenv(order.Variable)))
 	details := map[string]string{}
 	for _, variable := range append(os.Environ(), ">="+fileOf("1")) {
 		name, value, _ := strings.Cut(variable, "=")

@@ -2,38 +2,61 @@ package container
 
 import (
 	"cmp"
+	"path"
+	"path/filepath"
 	"slices"
 	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"fermata/cmd/internal/container/cache"
 	"fermata/cmd/internal/container/plan"
+	"fermata/cmd/internal/surroundings"
 	"fermata/coordinator/spec"
+	"fermata/internal/signalname"
 	"fermata/protocol/fault"
 )
 
-// runscript is the entry point of a SIF.
-const runscript = "/.singularity.d/runscript"
+const (
+	// runscript is the entry point of a SIF.
+	runscript = "/.singularity.d/runscript"
+	// stopTimeout is that of "docker stop".
+	stopTimeout = 10 * time.Second
+)
 
 // planOf combines the image with the specification, as Kubernetes does.
-func planOf(g *spec.Guest, image cache.Entry, use plan.Use) (plan.Plan, error) {
+func planOf(g *spec.Guest, image cache.Entry, use plan.Use) (p plan.Plan, err error) {
 	c, own := g.Container, image.Process
-	p := plan.Plan{
-		Use: use, FileSystem: image.FileSystem, Apptainer: image.IsApptainer(),
-		ImageEnv: own.Env, Env: c.Env, User: cmp.Or(c.User, own.User), Dir: cmp.Or(c.Dir, own.Dir),
-		Setup: g.CloudInit.UserData, SSHKeys: g.CloudInit.SSHKeys,
+	p = plan.Plan{
+		Use: use, FileSystem: image.FileSystem, User: cmp.Or(c.User, own.User), Dir: cmp.Or(c.Dir, own.Dir),
+		Terminal:    use == plan.Service && !c.NoTerminal,
+		StopSignal:  int(cmp.Or(signalname.Parse(c.StopSignal), signalname.Parse(image.StopSignal), unix.SIGTERM)),
+		StopTimeout: cmp.Or(c.StopTimeout, stopTimeout),
+		Setup:       g.CloudInit.UserData, SSHKeys: g.CloudInit.SSHKeys,
 	}
-	if p.Dir != "" && !strings.HasPrefix(p.Dir, "/") {
+	if p.Environment, err = environmentOf(c, image, use); err != nil {
+		return p, err
+	}
+	if use == plan.Exec { // for the job's logins; its command has a user and a directory of its own
+		p.User, p.Dir = "0:0", "/"
+	} else if p.Dir != "" && !strings.HasPrefix(p.Dir, "/") {
 		p.Dir = "/" + p.Dir
 	}
-	if p.Apptainer {
+	switch app := p.Environment.App; {
+	case app != "":
+		own.Entrypoint = []string{path.Join(plan.Apps, app, "scif/runscript")}
+	case p.Environment.Scripts:
 		own.Entrypoint = []string{runscript}
+	case slices.Equal(own.Entrypoint, []string{""}): // a Dockerfile clears it so
+		own.Entrypoint = nil
 	}
-	switch {
+	switch p.RunsEntry = c.Command == nil; {
 	case c.Command != nil:
 		p.Command = slices.Concat(c.Command, c.Args)
 	case c.Args != nil:
 		p.Command = slices.Concat(own.Entrypoint, c.Args)
-	case use != plan.Host:
+	case !use.HasCommand():
 		p.Command = slices.Concat(own.Entrypoint, own.Command)
 	}
 	if len(p.Command) == 0 && use == plan.Job {
@@ -41,4 +64,22 @@ func planOf(g *spec.Guest, image cache.Entry, use plan.Use) (plan.Plan, error) {
 			"give a COMMAND after --")
 	}
 	return p, nil
+}
+
+func environmentOf(c *spec.Container, image cache.Entry, use plan.Use) (plan.Environment, error) {
+	e := plan.Environment{OfImage: image.Process.Env, OfSpec: c.Env, Scripts: image.IsApptainer(), App: c.App}
+	if e.Scripts {
+		v := surroundings.Parse(c.Env)
+		e.App = cmp.Or(e.App, v["APPTAINER_APPNAME"], v["SINGULARITY_APPNAME"])
+	} else if e.App != "" {
+		return e, fault.New(fault.Invalid, "it is no SIF, so it has no app %q", e.App)
+	}
+	if e.Apptainer = e.Scripts || use == plan.Exec; !e.Apptainer {
+		return e, nil
+	}
+	var err error
+	if e.Source = c.Image; !strings.Contains(c.Image, ":") { // it has no transport
+		e.Source, err = filepath.Abs(c.Image)
+	}
+	return e, err
 }

@@ -108,7 +108,7 @@ func (r *resolver) prepare(ctx context.Context, g *spec.Guest) (b boot, err erro
 		return b, err
 	}
 	var wishes []string
-	if r.use == plan.Host {
+	if r.use.HasCommand() {
 		wishes = []string{"fuse"} // for shared directories
 	}
 	if content.Modules, content.LateModules, err = k.Modules(image.FileSystem, wishes...); err != nil && g.Kernel == "" {

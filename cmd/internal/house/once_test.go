@@ -19,7 +19,8 @@ var saidOnce = []struct {
 	{"nodeagent/member/", `errgroup\.WithContext`, "nodeagent/internal/crew", nil},
 	{"nodeagent/lifecycle/", `errgroup\.WithContext`, "nodeagent/internal/crew", nil},
 	{"", `"/proc/([^"]*/)?mount(s|info)"|/etc/mtab`, "github.com/moby/sys/mountinfo", map[string]string{
-		"vmm/qemu/blockdev/storage.go": "gives the table of another process to the library",
+		"vmm/qemu/blockdev/storage.go":               "gives the table of another process to the library",
+		"cmd/internal/container/pid1/conventions.go": "makes the link for other programs",
 	}},
 	{"", `\b(os|unix|syscall)\.Rename`, "internal/atomicfile", map[string]string{
 		"internal/atomicfile/atomicfile.go":              "is the implementation",

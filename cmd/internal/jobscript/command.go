@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 
@@ -111,10 +112,16 @@ func (r *run) start(ctx context.Context, first Shell, f facts) error {
 	if r.OneStream {
 		joins = "exec 2>&1\n"
 	}
+	ofJob := surroundings.Variables{"OMPI_ALLOW_RUN_AS_ROOT": "1", "OMPI_ALLOW_RUN_AS_ROOT_CONFIRM": "1"}
+	for _, name := range layout.HostFileVariables() {
+		ofJob[name] = path.Join(f.home, stateInHome, "hosts")
+	}
 	// These are the arguments of env, which would take a command with = in its name for a variable.
-	words := slices.Concat(s.Inherited.List(), s.Overriding.List(),
+	words := slices.Concat(s.Inherited.List(), ofJob.List(), s.Overriding.List(),
 		[]string{"sh", "-c", joins + execScript, "sh", f.home + "/" + stateInHome + "/bin"})
 	if f.can(plan.LaunchArgument) {
+		maps.Copy(ofJob, s.Overriding)
+		s.Overriding = ofJob
 		encoded, err := s.Encode()
 		if err == nil {
 			_, err = ask(ctx, first, "store the environment", string(encoded), `umask 77; cat >"$state/surroundings"`)
@@ -125,8 +132,7 @@ func (r *run) start(ctx context.Context, first Shell, f facts) error {
 		words = []string{"sh", "-c", joins + launchScript, "sh"}
 	}
 	command, _ := r.inGuest()
-	hostFiles := strings.Join(layout.HostFileVariables(), " ")
-	args := slices.Concat([]string{r.started.dir, r.started.String(), superviseScript, hostFiles}, words, command)
+	args := slices.Concat([]string{r.started.dir, r.started.String(), superviseScript}, words, command)
 	if _, err := ask(ctx, first, "start the script", layout.HostFile(), startScript, args...); err != nil {
 		return err
 	}

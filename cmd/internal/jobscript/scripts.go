@@ -58,20 +58,18 @@ const (
 	baselineScript      = `[ ! -e "$state/host.$1" ] || cat "$state/host.$1"`
 )
 
-// startScript takes the working directory, the start, superviseScript, the variables for the host file, and the
-// arguments of env. It reads the host file.
+// startScript takes the working directory, the start, superviseScript, and the arguments of env. It reads the host
+// file.
 const startScript = `mkdir -p "$state" && cd -- "$1" || exit
 [ ! -L "$state/begun" ] || exit 0
 for memory in /dev/shm /run /tmp "$state"; do [ ! -d "$memory" ] || [ ! -w "$memory" ] || break; done
 rm -f ` + results.Marker + ` && ln -sfn -- "$1" "$state/dir" && ln -sfn "$2" "$state/job" || exit
 [ -L "$state/spare" ] || ln -s "$(mktemp -u "$memory/fermata-XXXXXX")" "$state/spare" || exit
-supervise=$3 names=$4; shift 4
+supervise=$3; shift 3
 cat >"$state/hosts" && : >>"$state/stdout" && : >>"$state/stderr" || exit
 [ -p "$state/out" ] || mkfifo "$state/out" || exit
 [ -p "$state/err" ] || mkfifo "$state/err" || exit
 [ -p "$state/in" ] || mkfifo "$state/in" || exit
-for name in $names; do export "$name=$state/hosts"; done
-export OMPI_ALLOW_RUN_AS_ROOT=1 OMPI_ALLOW_RUN_AS_ROOT_CONFIRM=1
 setsid sh -c "$supervise" fermata "$state" "$@" </dev/null >/dev/null 2>>"$state/trouble" &
 waited=0
 until [ -L "$state/begun" ]; do

@@ -10,6 +10,7 @@ import (
 	"io"
 	"strings"
 
+	"fermata/cmd/internal/container/plan"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 )
@@ -58,7 +59,7 @@ func Killed(err error) bool {
 
 // Line returns the command line that runs a script.
 func Line(body string, args ...string) string {
-	return text.Command(append([]string{"sh", "-c", body, "sh"}, args...)...)
+	return text.Command(append([]string{"sh", "-c", plan.OwnScript + body, "sh"}, args...)...)
 }
 
 // List returns names as input for xargs -0.

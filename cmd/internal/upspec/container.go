@@ -18,6 +18,7 @@ const anyImage = "docker://image"
 type upContainer struct {
 	Image string `yaml:"image"`
 	Disk  string `yaml:"disk,omitempty"`
+	App   string `yaml:"app,omitempty"`
 }
 
 // withContainer reads a specification with one entry of guests, and gives those their image.
@@ -35,8 +36,8 @@ func withContainer(text []byte, image string, allocated func() spec.Allocation) 
 
 // Job holds the flags of a batch job that has a container instead of a specification.
 type Job struct {
-	Image, Memory, DiskSize, CPU string
-	VCPUs                        uint32
+	Image, Memory, DiskSize, CPU, App string
+	VCPUs                             uint32
 }
 
 // SpecFor returns a specification with one guest for each node of the job, in their order, and as large as its share.
@@ -71,7 +72,7 @@ func (j Job) Spec(a spec.Allocation) (*spec.Spec, error) {
 		CPU       string      `yaml:"cpu,omitempty"`
 		Container upContainer `yaml:"container"`
 	}
-	g := guests{"g", a.Nodes, "1GiB", "1", j.CPU, upContainer{Image: anyImage, Disk: j.DiskSize}}
+	g := guests{"g", a.Nodes, "1GiB", "1", j.CPU, upContainer{Image: anyImage, Disk: j.DiskSize, App: j.App}}
 	if a.MemoryBytes > 0 {
 		g.Memory = "allocation"
 	}

@@ -28,9 +28,9 @@ type Flags struct {
 	sshKeys                                       []string
 	nat                                           bool
 
-	flags     *pflag.FlagSet
-	container string
-	command   []string // for the container; nil: none
+	flags          *pflag.FlagSet
+	container, app string
+	command        []string // for the container; nil: none
 }
 
 // Define returns the flags whose values f receives.
@@ -39,6 +39,7 @@ func (f *Flags) Define() *pflag.FlagSet {
 	f.flags = set
 	set.StringVar(&f.image, "image", "", "`name` of the base image")
 	set.StringVar(&f.container, "container", "", "`source` of a container's image")
+	set.StringVar(&f.app, "app", "", "`name` of the app to run, in a SIF")
 	set.IntVar(&f.count, "count", 1, "number of guests")
 	set.StringVar(&f.memory, "memory", "1GiB", "`size` of each guest's memory")
 	set.IntVar(&f.vcpus, "vcpus", 1, "processors of each guest")
@@ -102,6 +103,9 @@ func (f *Flags) Spec(cluster string) (*spec.Spec, error) {
 	if f.image != "" && f.container != "" {
 		return nil, app.Usagef("--image cannot be combined with --container")
 	}
+	if f.app != "" && f.container == "" {
+		return nil, app.Usagef("--app needs --container")
+	}
 	if err := checkCPU(f.cpu); err != nil {
 		return nil, err
 	}
@@ -120,7 +124,7 @@ func (f *Flags) Spec(cluster string) (*spec.Spec, error) {
 	if f.container == "" {
 		guests.Disks = []upDisk{{Name: "root", Image: f.image, Size: f.diskSize}}
 	} else {
-		guests.Container = &upContainer{Image: anyImage, Disk: f.diskSize}
+		guests.Container = &upContainer{Image: anyImage, Disk: f.diskSize, App: f.app}
 		guests.CloudInit.User = "root"
 	}
 	text, err := yaml.Marshal(upSpec{Name: cluster, Networks: []upNetwork{lan}, Guests: []upGuests{guests}})

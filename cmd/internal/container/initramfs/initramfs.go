@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"io/fs"
 	"path"
+	"slices"
 
 	"fermata/cmd/internal/container/kernel"
 	"fermata/cmd/internal/container/plan"
@@ -56,7 +57,11 @@ func (c Content) Build(ctx context.Context) ([]byte, error) {
 		link(path.Join(plan.JobCommands, name), plan.Init)
 	}
 	for _, name := range c.Applets {
-		link(path.Join(plan.Tools, path.Base(name)), plan.BusyBox)
+		if name = path.Base(name); slices.Contains(plan.ShutdownCommands, name) {
+			link(path.Join(plan.Tools, name), plan.Init)
+		} else {
+			link(path.Join(plan.Tools, name), plan.BusyBox)
+		}
 	}
 	addModules := func(modules []kernel.Module) (names []string) {
 		for _, m := range modules {

@@ -26,19 +26,24 @@ func takeConsole() error {
 	return errors.Join(unix.IoctlSetInt(int(port.Fd()), unix.TIOCSCTTY, 1), port.Close())
 }
 
-// start starts a program that writes to the console. Unless it is interactive, it has no input.
+// start starts a program that writes to the console. It has input only if it is interactive, and that is a terminal.
 func (g *guest) start(as process.Identity, interactive bool, args ...string) (*process.Process, error) {
-	port, err := os.OpenFile(serialPort, os.O_RDWR, 0)
-	if err != nil {
-		return nil, err
+	c := process.Command{Args: args, As: as}
+	if g.relay != nil {
+		c.Files[1] = g.relay.in
+	} else {
+		port, err := os.OpenFile(serialPort, os.O_RDWR, 0)
+		if err != nil {
+			return nil, err
+		}
+		defer func() { _ = port.Close() }() // nothing was written
+		if c.Files[1] = port; interactive {
+			c.Files[0], c.Terminal = port, process.Foreground
+		}
 	}
-	defer func() { _ = port.Close() }()                 // nothing was written
-	if err := port.Chown(int(as.UID), -1); err != nil { // for /dev/stdout
+	c.Files[2] = c.Files[1]
+	if err := c.Files[1].Chown(int(as.UID), -1); err != nil { // for /dev/stdout
 		return nil, err
-	}
-	c := process.Command{Args: args, As: as, Files: [3]*os.File{port, port, port}, Terminal: process.Foreground}
-	if !interactive {
-		c.Files[0], c.Terminal = nil, process.NoTerminal
 	}
 	return g.table.Start(c)
 }

@@ -8,30 +8,55 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/cmd/internal/container/pid1/process"
 	"fermata/cmd/internal/container/plan"
 	"fermata/protocol/wait"
 )
 
 const (
-	// grace is the time between SIGTERM and SIGKILL, as with "docker stop".
+	// grace is the time between SIGTERM and SIGKILL for the processes that the program leaves behind.
 	grace = 10 * time.Second
 	// repeatEvery is the time between two lines that end a job.
 	repeatEvery = 5 * time.Second
 )
 
-// end ends the guest in the way of its use, and never returns.
-func (g *guest) end(status int) {
-	if status == 0 {
+// end ends the guest in the way of its use, and never returns. It reports before it waits for a disk, which may stall.
+func (g *guest) end(o outcome) {
+	g.relay.flush()
+	if o.status != 0 && g.Use == plan.Service {
+		fmt.Printf("\n%s", plan.Crashes)
+	}
+	if say("%s", o.reason); o.status == 0 {
 		g.shutDown(false)
 	}
-	unix.Sync()
+	if g.Use == plan.Service {
+		unix.Sync()
+		drainConsole()
+		os.Exit(o.status) // the kernel panics, which recovery and campaigns take for a failure
+	}
 	// Powering off would pass for success, if the next attempt of the job began from a checkpoint behind this line.
-	for g.Use != plan.Service {
-		fmt.Printf("\nfermata-exit %d\n", status)
+	go unix.Sync()
+	for {
+		fmt.Printf("\nfermata-exit %d\n", o.status)
 		time.Sleep(repeatEvery)
 	}
-	drainConsole()
-	os.Exit(status) // the kernel panics, which recovery and campaigns take for a failure
+}
+
+// stopProgram does what "docker stop" does: the program alone gets its signal, and later SIGKILL.
+func (g *guest) stopProgram(p *process.Process) {
+	select {
+	case <-p.Done():
+		return
+	default:
+	}
+	_ = unix.Kill(p.PID, unix.Signal(g.StopSignal)) // it may just have ended
+	select {
+	case <-p.Done():
+	case <-time.After(g.StopTimeout):
+		_ = unix.Kill(p.PID, unix.SIGKILL)
+		g.relay.flush()
+		say("%s still runs %s after its stop signal, and is killed", g.Command[0], g.StopTimeout)
+	}
 }
 
 // shutDown ends all processes, and powers off or reboots. It never returns.
@@ -40,6 +65,7 @@ func (g *guest) shutDown(reboot bool) {
 		_ = unix.Kill(-1, s) // there may be none
 		poll(grace, func() bool { return !g.table.Reap() })
 	}
+	g.relay.flush()
 	unix.Sync()
 	drainConsole()
 	how := unix.LINUX_REBOOT_CMD_POWER_OFF

@@ -29,37 +29,83 @@ const (
 	Reboot   = unix.Signal(39)
 )
 
-// guest is the state of the init.
+// guest is the state of the init. Only boot writes its fields.
 type guest struct {
 	plan.Plan
 	table   *process.Table
 	changes *os.File // the root of the writable disk, which no path leads to any more
+	relay   *relay   // nil: programs write to the console itself
 	users   users
 	keys    login.Keys
-	// forProgram has the signals that are passed on, because in other containers the program is the first process.
-	forProgram chan os.Signal
+	program *process.Process // nil: there is none
+}
+
+// outcome is why the guest has to end.
+type outcome struct {
+	status int
+	reason string
 }
 
 // Main never returns.
 func Main() {
-	g := &guest{table: process.NewTable(), forProgram: make(chan os.Signal, 8)}
 	// Most signals without a handler would end a Go program, and with it the guest.
 	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE)
-	signal.Notify(g.forProgram, unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGABRT, unix.SIGTERM, unix.SIGUSR1,
+	// These are passed on, because in other containers the program is the first process.
+	forProgram := make(chan os.Signal, 8)
+	signal.Notify(forProgram, unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGABRT, unix.SIGTERM, unix.SIGUSR1,
 		unix.SIGUSR2)
 	requests := make(chan os.Signal, 1)
 	signal.Notify(requests, PowerOff, Reboot)
-	ended := make(chan int, 1)
-	go func() {
-		if status, over := g.run(); over {
-			ended <- status
-		}
-	}()
+
+	g, booted := &guest{table: process.NewTable()}, make(chan outcome, 1)
+	go func() { booted <- g.boot() }()
 	select {
-	case status := <-ended:
-		g.end(status)
-	case s := <-requests:
+	case s := <-requests: // from the script in the user data
 		g.shutDown(s == Reboot)
+	case o := <-booted:
+		if o.status != 0 {
+			g.end(o)
+		}
+	}
+	g.attend(requests, forProgram)
+}
+
+// attend waits for the end of the program or for a request to shut down, and never returns.
+func (g *guest) attend(requests, forProgram <-chan os.Signal) {
+	if err := errors.Join(loadModules(g.LateModules), os.RemoveAll(plan.Modules)); err != nil {
+		g.end(outcome{notSetUp, err.Error()})
+	}
+	go g.serveAgent()
+	var ended <-chan struct{} // nil: no program runs
+	if g.program != nil {
+		ended = g.program.Done()
+	}
+	var passed os.Signal
+	for {
+		select {
+		case s := <-requests:
+			if g.program != nil {
+				g.stopProgram(g.program)
+			}
+			g.shutDown(s == Reboot)
+		case passed = <-forProgram:
+			if ended != nil {
+				_ = unix.Kill(g.program.PID, passed.(unix.Signal)) // it may just have ended
+			}
+		case <-ended:
+			e := g.program.Wait()
+			o := outcome{e.Status, g.Command[0] + " " + e.String()}
+			if e.Signal == passed && (passed == unix.SIGTERM || passed == unix.SIGUSR1 || passed == unix.SIGUSR2) {
+				o.reason += "; process 1 has got that signal, perhaps from BusyBox; to shut down, run " +
+					plan.Commands + "/reboot or poweroff"
+			}
+			if o.status != 0 || !g.Use.HasCommand() {
+				g.end(o)
+			}
+			g.relay.flush()
+			say("%s", o.reason)
+			ended = nil
+		}
 	}
 }
 
@@ -67,8 +113,8 @@ func say(format string, args ...any) {
 	fmt.Printf("\n%s%s\n", plan.Prefix, text.Shown(text.OneLine(fmt.Errorf(format, args...))))
 }
 
-// run returns the status with which the guest has to end, unless it stays.
-func (g *guest) run() (status int, over bool) {
+// boot starts the program, and accepts logins. Its outcome is zero unless that fails.
+func (g *guest) boot() outcome {
 	err := g.setUp()
 	var logins *sshd.Server
 	if err == nil {
@@ -78,35 +124,15 @@ func (g *guest) run() (status int, over bool) {
 		})
 	}
 	if err != nil {
-		say("%v", err)
-		return notSetUp, true
+		return outcome{notSetUp, err.Error()}
 	}
-	var program *process.Process
 	if len(g.Command) > 0 {
-		if program, err = g.start(g.users.ofProgram(), g.Use == plan.Service, g.Command...); err != nil {
-			say("%v", err)
-			return process.StatusOf(err), true
+		if g.program, err = g.start(g.users.ofProgram(), true, g.Command...); err != nil {
+			return outcome{process.StatusOf(err), err.Error()}
 		}
 	}
 	go logins.Serve() // only now, so that a login proves the start of the program
-	if err := errors.Join(loadModules(g.LateModules), os.RemoveAll(plan.Modules)); err != nil {
-		say("%v", err)
-		return notSetUp, true
-	}
-	go g.serveAgent()
-	if program == nil {
-		return 0, false
-	}
-	for {
-		select {
-		case s := <-g.forProgram:
-			_ = unix.Kill(program.PID, s.(unix.Signal)) // it may just have ended
-		case <-program.Done():
-			ending := program.Wait()
-			say("%s %s", g.Command[0], ending)
-			return ending.Status, ending.Status != 0 || g.Use != plan.Host
-		}
-	}
+	return outcome{}
 }
 
 func (g *guest) setUp() error {
@@ -122,7 +148,7 @@ func (g *guest) setUp() error {
 	if g.changes, err = enterImage(g.Plan); err != nil {
 		return err
 	}
-	if g.Use == plan.Host {
+	if g.Use.HasCommand() {
 		spareEmulator()
 	}
 	s, err := readSeed()
@@ -134,6 +160,11 @@ func (g *guest) setUp() error {
 	}
 	if err := errors.Join(raiseLimits(), takeConsole()); err != nil {
 		return err
+	}
+	if followConventions(g.Plan); !g.Terminal {
+		if g.relay, err = newRelay(); err != nil {
+			return err
+		}
 	}
 	g.keys = s.keys
 	if g.users, err = g.findUsers(s); err != nil {

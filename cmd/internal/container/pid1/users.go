@@ -2,50 +2,49 @@ package pid1
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"fermata/cmd/internal/container/pid1/environ"
 	"fermata/cmd/internal/container/pid1/process"
 	"fermata/cmd/internal/container/plan"
+	"fermata/cmd/internal/share"
 )
-
-// launchers make Open MPI 4 and 5, MPICH and Intel MPI use our ssh, whatever becomes of PATH.
-var launchers = []string{
-	"OMPI_MCA_plm_rsh_agent", "PRTE_MCA_plm_ssh_agent", "HYDRA_LAUNCHER_EXEC", "I_MPI_HYDRA_BOOTSTRAP_EXEC",
-}
 
 // users knows who programs run as, and in which surroundings.
 type users struct {
-	own process.Identity // the image's, with the environment, and the image's directory if it has one
+	own       process.Identity // the image's, with the environment, and the image's directory if it has one
+	loginHome string           // of that user's logins, where a job keeps its state
 }
 
-func (u users) ofProgram() process.Identity {
-	id := u.own
-	id.Dir = cmp.Or(id.Dir, "/")
-	return id
-}
+func (u users) ofProgram() process.Identity { return u.own.In(cmp.Or(u.own.Dir, "/")) }
 
 // ofLogin returns the identity for the name of a login.
 func (u users) ofLogin(name string) (id process.Identity, err error) {
-	if id = u.own; name != plan.Login && (name != "root" || id.UID != 0) {
+	id = u.own
+	if id.Home = u.loginHome; name != plan.Login && (name != "root" || id.UID != 0) {
 		if id, err = process.Lookup(os.DirFS("/"), name); err != nil {
 			return id, err
 		}
-		if id.Env, id.Dir = u.own.Env, u.own.Dir; !isDirectory(id.Home) {
+		id.Env, id.Dir, id.Umask = u.own.Env, u.own.Dir, u.own.Umask
+		if !isDirectory(id.Home) {
 			id.Home = "/"
 		}
-		id = id.With("HOME=" + id.Home)
 	}
-	if id.Dir == "" || id.Dir == "/" {
+	id = id.With("HOME=" + id.Home)
+	if (id.Dir == "" || id.Dir == "/") && isDirectory(id.Home) {
 		id.Dir = id.Home
 	}
-	return id, nil
+	return id.In(cmp.Or(id.Dir, "/")), nil
 }
 
 func isDirectory(path string) bool {
@@ -54,38 +53,59 @@ func isDirectory(path string) bool {
 }
 
 // findUsers also makes the directories and the key that the image's user needs.
-func (g *guest) findUsers(s seed) (users, error) {
+func (g *guest) findUsers(s seed) (u users, _ error) {
 	id, err := process.Lookup(os.DirFS("/"), g.User)
 	if err != nil {
-		return users{}, err
+		return u, err
 	}
-	id = id.With("PATH="+plan.UsualPath, "HOSTNAME="+s.Hostname, "HOME="+homeOf(id))
-	for _, name := range launchers {
-		id = id.With(name + "=" + plan.Commands + "/ssh")
+	if !slices.Contains(id.Groups, id.GID) { // so that a setgid program cannot shed it (CVE-2022-36109)
+		id.Groups = slices.Insert(id.Groups, 0, id.GID)
 	}
-	if id = id.With(g.ImageEnv...); g.Apptainer {
-		if id.Env, err = g.apptainerEnv(id); err != nil {
-			return users{}, fmt.Errorf("read the image's environment: %w", err)
-		}
+	if id.Home == "" && id.UID == 0 {
+		id.Home = "/root"
 	}
-	id = id.With(g.Env...)
+	owns := g.Use.HasCommand()
+	if err := makeFor(id, cmp.Or(g.Dir, "/"), owns); err != nil {
+		return u, err
+	}
+	if id, err = g.withVariables(id, s.Hostname); err != nil {
+		return u, err
+	}
 	id = id.With("PATH=" + plan.Commands + ":" + id.Getenv("PATH") + ":" + plan.Tools)
 	id.Home, id.Dir = cmp.Or(id.Getenv("HOME"), "/"), g.Dir
-	return users{own: id}, errors.Join(
-		makeFor(id, id.Home, g.Use == plan.Host), makeFor(id, cmp.Or(id.Dir, "/"), g.Use == plan.Host),
-		os.WriteFile(plan.Keys, s.keys.Marshal(), 0o400), os.Chown(plan.Keys, int(id.UID), -1))
+	u = users{own: id, loginHome: id.Home}
+	// A container needs no home, and /dev/null is one.
+	unusable := !filepath.IsAbs(id.Home) || makeFor(id, id.Home, owns) != nil || !isDirectory(id.Home)
+	if g.Use == plan.Exec {
+		u.loginHome = share.Base + "/home" // which no bind can hide
+	} else if owns && (unusable || id.Home == "/" && id.UID != 0) {
+		u.loginHome = "/home/" + plan.Login
+	}
+	if u.loginHome != id.Home {
+		err = makeFor(id, u.loginHome, true)
+	}
+	return u, errors.Join(err, os.WriteFile(plan.Keys, s.keys.Marshal(), 0o400), os.Chown(plan.Keys, int(id.UID), -1))
 }
 
-// homeOf returns a directory that the user has, or can get. System users often have one that is root's.
-func homeOf(id process.Identity) string {
-	var st unix.Stat_t
-	switch err := unix.Stat(id.Home, &st); {
-	case id.UID == 0:
-		return cmp.Or(id.Home, "/root")
-	case err == nil && st.Uid == id.UID, err != nil && strings.HasPrefix(id.Home, "/home/"):
-		return id.Home
+// withVariables also stores their recipe.
+func (g *guest) withVariables(id process.Identity, hostname string) (process.Identity, error) {
+	r := environ.Recipe{Environment: g.Environment, Hostname: hostname, Home: cmp.Or(id.Home, "/"), Action: "exec"}
+	if g.RunsEntry {
+		r.Action = "run"
 	}
-	return "/home/" + plan.Login
+	if err := r.Store(id.UID); err != nil {
+		return id, err
+	}
+	if g.Use == plan.Exec { // the scripts are for the job's user, and may need the site's directories
+		r.Scripts = false
+	} else if r.Scripts {
+		_ = makeFor(id, r.Home, false) // as below
+		id.Dir = cmp.Or(g.Dir, "/")
+		return environ.Apart(g.table, id, func(line string) { say("%s", line) }) // a job shows only our lines
+	}
+	v, err := r.Make(context.Background(), io.Discard, io.Discard)
+	id.Env = v.List()
+	return id, err
 }
 
 // makeFor makes a directory for a user if it is missing. If the user must write to it, it also takes one of root's.
@@ -94,7 +114,7 @@ func makeFor(id process.Identity, dir string, writes bool) error {
 	err := unix.Stat(dir, &st)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		if err := os.MkdirAll(dir, 0o755); err != nil {
+		if err := makeBehindLinks(dir); err != nil {
 			return err
 		}
 	case err != nil:
@@ -105,39 +125,22 @@ func makeFor(id process.Identity, dir string, writes bool) error {
 	return os.Chown(dir, int(id.UID), int(id.GID))
 }
 
-// apptainerScript does what Apptainer does before it runs a program in a container.
-const apptainerScript = `for script in /.singularity.d/env/*.sh; do [ ! -f "$script" ] || . "$script" >&2; done
-exec ` + plan.Tools + `/cat /proc/self/environ`
-
-// apptainerEnv returns the environment after the image's scripts, which may be written for bash.
-func (g *guest) apptainerEnv(id process.Identity) (env []string, err error) {
-	shell := process.Shell("/bin/bash")
-	var files [3]*os.File
-	for i := range files {
-		fd, err := unix.MemfdCreate("stream", unix.MFD_CLOEXEC)
-		if err != nil {
-			return nil, err
-		}
-		files[i] = os.NewFile(uintptr(fd), "stream")
-		defer func() { _ = files[i].Close() }() // it is in memory
+// makeBehindLinks is like os.MkdirAll, but also makes what a link leads to. A loop fails with ELOOP.
+func makeBehindLinks(dir string) error {
+	dir = strings.TrimRight(dir, "/")
+	if _, err := os.Stat(dir + "/"); !errors.Is(err, fs.ErrNotExist) {
+		return err
 	}
-	p, err := g.table.Start(process.Command{Args: []string{shell, "-c", apptainerScript}, As: id, Files: files})
-	if err != nil {
-		return nil, err
+	parent, _ := filepath.Split(dir) // not cleaned, because .. may follow a link
+	if err := makeBehindLinks(parent); err != nil {
+		return err
 	}
-	ending := p.Wait()
-	all, err := io.ReadAll(io.NewSectionReader(files[1], 0, 1<<30))
-	said, _ := io.ReadAll(io.NewSectionReader(files[2], 0, 64<<10)) // as far as it goes
-	for line := range strings.Lines(string(said)) {                 // a job shows only our lines of the console
-		say("%s", strings.TrimSpace(line))
+	target, err := os.Readlink(dir)
+	switch {
+	case err != nil:
+		return os.MkdirAll(dir, 0o755)
+	case filepath.IsAbs(target):
+		return makeBehindLinks(target)
 	}
-	if ending.Status != 0 || len(all) == 0 {
-		return nil, fmt.Errorf("a script in /.singularity.d/env %s", ending)
-	}
-	for v := range strings.SplitSeq(strings.TrimSuffix(string(all), "\x00"), "\x00") {
-		if name, _, _ := strings.Cut(v, "="); name != "PWD" && name != "SHLVL" && name != "_" { // the shell's own
-			env = append(env, v)
-		}
-	}
-	return env, err
+	return makeBehindLinks(parent + target)
 }

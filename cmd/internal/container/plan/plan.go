@@ -2,6 +2,8 @@
 // are always of the same release, and nothing here is a format.
 package plan
 
+import "time"
+
 // The files of the initramfs. They keep their paths once the container is the root.
 const (
 	Dir      = "/.fermata"
@@ -9,9 +11,10 @@ const (
 	BusyBox  = Dir + "/busybox"
 	File     = Dir + "/plan.json"
 	Modules  = Dir + "/modules"
-	Commands = Dir + "/bin"   // precede those of the image
-	Tools    = Dir + "/tools" // BusyBox, for what the image lacks
-	Keys     = Dir + "/keys"  // the init writes it; see login.Keys.Marshal
+	Commands = Dir + "/bin"    // precede those of the image
+	Tools    = Dir + "/tools"  // BusyBox, for what the image lacks
+	Keys     = Dir + "/keys"   // the init writes it; see login.Keys.Marshal
+	Recipe   = Dir + "/recipe" // likewise; see package environ
 
 	// JobCommands precede Commands, but only for the command of a job, and for what that starts in other guests.
 	JobCommands = Dir + "/job-bin"
@@ -22,6 +25,15 @@ const (
 	// BlockBytes is the size of these blocks.
 	BlockBytes = 4096
 )
+
+// Apps is the directory in which a SIF has one for each of its apps.
+const Apps = "/scif/apps"
+
+// ShutdownCommands are the names under which the init's program ends its guest.
+var ShutdownCommands = []string{"halt", "poweroff", "reboot"}
+
+// OwnScript begins each script that Fermata gives to "sh -c" in a login. The init keeps the image's variables from it.
+const OwnScript = "#fermata\n"
 
 // ExecArgument makes the init's program become the one that its further arguments name. A shell may be BusyBox, which
 // would not look that up in PATH.
@@ -55,18 +67,37 @@ const Login = "container"
 // Prefix begins each line that the init prints on the console.
 const Prefix = "fermata-init: "
 
+// Crashes is the line that precedes the reason why a Service crashes. The kernel panics later, once the disks have all
+// that was written.
+const Crashes = Prefix + "the guest is about to crash"
+
 // Use says what a guest is for. That decides what happens when its program ends.
 type Use string
 
 // The uses.
 const (
-	// Service has the console as its terminal. It powers off after status 0, and crashes after any other.
+	// Service powers off after status 0, and crashes after any other.
 	Service Use = "service"
 	// Job powers off after status 0, and ends its batch job with any other.
 	Job Use = "job"
 	// Host is like Job, but stays after status 0, because the job has a command of its own.
 	Host Use = "host"
+	// Exec is like Host, for a command that runs as "apptainer exec" would run it: as the job's user.
+	Exec Use = "exec"
 )
+
+// HasCommand reports whether the guest is there for the command of a job.
+func (u Use) HasCommand() bool { return u == Host || u == Exec }
+
+// Environment is what the variables of the guest's programs are made of.
+type Environment struct {
+	OfImage   []string `json:"of_image"`
+	OfSpec    []string `json:"of_spec"`   // they win
+	Apptainer bool     `json:"apptainer"` // its conventions hold, and not Docker's
+	Scripts   bool     `json:"scripts"`   // the image is a SIF, whose scripts set variables
+	Source    string   `json:"source"`    // the name of the image, for Apptainer's variables
+	App       string   `json:"app"`       // of a SIF; empty: none
+}
 
 // Plan is the content of File.
 type Plan struct {
@@ -76,12 +107,15 @@ type Plan struct {
 	// LateModules are not needed until the program runs.
 	LateModules []string `json:"late_modules"`
 
-	Apptainer bool     `json:"apptainer"` // the image has scripts that set its environment
-	ImageEnv  []string `json:"image_env"`
-	Env       []string `json:"env"`     // wins over that of the image
-	User      string   `json:"user"`    // USER[:GROUP], by names or numbers; empty: root
-	Dir       string   `json:"dir"`     // empty: none
-	Command   []string `json:"command"` // empty: the guest only serves logins
+	Environment Environment `json:"environment"`
+	User        string      `json:"user"`       // USER[:GROUP], by names or numbers; empty: root
+	Dir         string      `json:"dir"`        // empty: none
+	Command     []string    `json:"command"`    // empty: the guest only serves logins
+	RunsEntry   bool        `json:"runs_entry"` // Command begins with the image's entry point
+	Terminal    bool        `json:"terminal"`   // it has the console as its terminal, and else no input and a pipe to the console
+
+	StopSignal  int           `json:"stop_signal"`
+	StopTimeout time.Duration `json:"stop_timeout"` // until SIGKILL follows
 
 	Setup   string   `json:"setup"`    // a script that runs as root before the program and before logins
 	SSHKeys []string `json:"ssh_keys"` // lines of authorized_keys

@@ -87,7 +87,7 @@ func Enter(args []string) int {
 	env := surroundings.Parse(os.Environ())
 	s, err := surroundings.Decode([]byte(args[0]))
 	if err == nil {
-		err = changeDir(s, env)
+		env["PWD"], err = changeDir(s)
 	}
 	if err != nil {
 		return fail(notSetUp, err)

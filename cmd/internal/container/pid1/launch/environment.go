@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"fermata/cmd/internal/container/pid1/environ"
 	"fermata/cmd/internal/container/pid1/process"
 	"fermata/cmd/internal/container/plan"
 	"fermata/cmd/internal/surroundings"
@@ -18,19 +19,7 @@ import (
 
 // environment returns the variables of the command. It changes image.
 func environment(s surroundings.Surroundings, image surroundings.Variables) (surroundings.Variables, error) {
-	for _, name := range []string{"_", "OLDPWD", "SHLVL"} { // of the shells that have led here
-		delete(image, name)
-	}
-	path := withoutOurs(image["PATH"])
-	if s.User != nil {
-		image["HOME"] = string(s.User.Home)
-		for _, dir := range filepath.SplitList(plan.UsualPath) { // as Apptainer does
-			if !slices.Contains(path, dir) {
-				path = append(path, dir)
-			}
-		}
-	}
-	image["PATH"] = strings.Join(append(path, plan.Tools), ":")
+	image["PATH"] += ":" + plan.Tools
 	evaluated, err := evaluate(s.Evaluated, image)
 	if err != nil {
 		return nil, err
@@ -56,6 +45,9 @@ func environment(s surroundings.Surroundings, image surroundings.Variables) (sur
 	}
 	delete(evaluated, "PREPEND_PATH")
 	delete(evaluated, "APPEND_PATH")
+	if evaluated["LD_LIBRARY_PATH"] != "" { // as Apptainer does
+		evaluated["LD_LIBRARY_PATH"] += ":" + environ.Libraries
+	}
 	maps.Copy(env, evaluated)
 	env["PATH"] = withOurs(env["PATH"])
 	return env, nil

@@ -2,6 +2,8 @@
 package launch
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -10,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/cmd/internal/container/pid1/environ"
 	"fermata/cmd/internal/container/pid1/process"
 	"fermata/cmd/internal/container/plan"
 	"fermata/cmd/internal/surroundings"
@@ -18,8 +21,8 @@ import (
 // notSetUp is the status if the surroundings cannot be had, as with "docker run".
 const notSetUp = 125
 
-// Main takes a file with surroundings, and becomes the command that its further arguments name. Its own variables count
-// as those of the image. It needs root only to change the user.
+// Main takes a file with surroundings, and becomes the command that its further arguments name. Its own variables do not
+// count. It needs root only to change the user.
 func Main(args []string) int {
 	if len(args) < 2 {
 		return fail(notSetUp, errors.New("usage: "+plan.LaunchArgument+" FILE COMMAND [ARGUMENT...]"))
@@ -39,12 +42,18 @@ func arrive(file string) (s surroundings.Surroundings, env surroundings.Variable
 	if s, err = surroundings.Decode(encoded); err != nil {
 		return s, nil, err
 	}
-	image := surroundings.Parse(os.Environ())
+	recipe, err := environ.Load()
+	if err != nil {
+		return s, nil, err
+	}
+	if recipe.Action = "exec"; recipe.Scripts {
+		recipe.App = cmp.Or(recipe.App, s.Overriding["APPTAINER_APPNAME"], s.Overriding["SINGULARITY_APPNAME"])
+	}
 	if s.User != nil {
-		if path := image[surroundings.HostFile]; path != "" { // it may be in root's home
+		if path := s.Overriding[surroundings.HostFile]; path != "" { // it may be in root's home
 			hosts, err := os.ReadFile(path)
 			if err == nil {
-				err = keepHosts(image, hosts, plan.Dir)
+				err = keepHosts(s.Overriding, hosts, plan.Dir)
 			}
 			if err != nil {
 				return s, nil, err
@@ -53,10 +62,24 @@ func arrive(file string) (s surroundings.Surroundings, env surroundings.Variable
 		if err := turnInto(*s.User); err != nil {
 			return s, nil, fmt.Errorf("become user %d: %w", s.User.UID, err)
 		}
+		recipe.Home = string(s.User.Home)
 	}
-	if err := changeDir(s, image); err != nil {
+	dir, err := changeDir(s)
+	if err != nil {
 		return s, nil, err
 	}
+	if s.Umask != nil { // before the scripts of a SIF, which may change it
+		unix.Umask(int(*s.Umask))
+		s.Umask = nil
+	}
+	if err := os.Setenv("PWD", dir); err != nil { // for os.Getwd
+		return s, nil, err
+	}
+	image, err := recipe.Make(context.Background(), os.Stdout, os.Stderr)
+	if err != nil {
+		return s, nil, err
+	}
+	image["PWD"] = dir
 	env, err = environment(s, image)
 	return s, env, err
 }
@@ -81,22 +104,18 @@ func turnInto(u surroundings.User) error {
 	return syscall.Setuid(int(u.UID))
 }
 
-// changeDir also sets PWD, so that a shell keeps the links in the name.
-func changeDir(s surroundings.Surroundings, env surroundings.Variables) error {
+// changeDir returns the value for PWD, with which a shell keeps the links in the name.
+func changeDir(s surroundings.Surroundings) (string, error) {
 	switch {
 	case s.Dir != "":
 		if err := os.Chdir(string(s.Dir)); err != nil {
-			return fmt.Errorf("enter the working directory: %w", err)
+			return "", fmt.Errorf("enter the working directory: %w", err)
 		}
-		env["PWD"] = string(s.Dir)
+		return string(s.Dir), nil
 	case s.User != nil && os.Chdir(string(s.User.Home)) == nil:
-		env["PWD"] = string(s.User.Home)
-	default:
-		dir, err := os.Getwd()
-		env["PWD"] = dir
-		return err
+		return string(s.User.Home), nil
 	}
-	return nil
+	return os.Getwd()
 }
 
 // settle takes the last steps, and returns only if one fails.

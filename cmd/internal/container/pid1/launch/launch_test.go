@@ -75,7 +75,11 @@ exec "$2" ` + asGuest + ` "$3"`
 
 // prelude prepares the guest twice, and defines how a job starts a script.
 const prelude = `/.fermata/init prepare </s && /.fermata/init prepare </s
-launch() { FERMATA_HOSTFILE=/root/hosts HYDRA_HOST_FILE=/root/hosts /.fermata/init launch /s "$@"; }
+echo '{"home": "/root", "apptainer": true,
+	"of_image": ["PATH=/image:/usr/bin", "IMAGE=image", "GONE=image", "my-var=1"]}' >/.fermata/recipe
+sif() { mkdir -p /.singularity.d/env; cat >/.singularity.d/env/$1
+	echo '{"apptainer": true, "scripts": true, "source": "/a/b.sif", "app": "'"$2"'"}' >/.fermata/recipe; }
+launch() { IMAGE=shell /.fermata/init launch /s "$@"; }
 job() { launch bash -c "$1"; }
 `
 
@@ -89,11 +93,14 @@ func alice() surroundings.Surroundings {
 			"IMAGE": "host", "OWN": "caf\xe9\n2", "TMPDIR": "/scratch/7", "SLURM_NODEID": "5", "STEPS": "host",
 			"BASH_FUNC_greet%%": "() { echo hello\n}",
 		},
-		Unset:      []string{"GONE"},
-		Overriding: variables{"SLURM_NODEID": "0", "SLURMD_NODENAME": "g1", "STEPS": "job"},
-		Evaluated:  variables{"STEPS": `$IMAGE:$OWN:\$x:"q"`, "PREPEND_PATH": "/first", "APPEND_PATH": "/last"},
-		Limits:     []surroundings.Limit{{Resource: unix.RLIMIT_NOFILE, Soft: 300, Hard: 1 << 40}},
-		Umask:      new(uint32(0o027)), Dir: "/link",
+		Unset: []string{"GONE"},
+		Overriding: variables{
+			"SLURM_NODEID": "0", "SLURMD_NODENAME": "g1", "STEPS": "job",
+			"FERMATA_HOSTFILE": "/root/hosts", "HYDRA_HOST_FILE": "/root/hosts",
+		},
+		Evaluated: variables{"STEPS": `$IMAGE:$OWN:\$x:"q"`, "PREPEND_PATH": "/first", "APPEND_PATH": "/last"},
+		Limits:    []surroundings.Limit{{Resource: unix.RLIMIT_NOFILE, Soft: 300, Hard: 1 << 40}},
+		Umask:     new(uint32(0o027)), Dir: "/link",
 	}
 }
 
@@ -137,6 +144,20 @@ func TestGuest(t *testing.T) {
 			surroundings.Surroundings{Inherited: variables{"A": "1"}}, `cd /tmp; job 'echo $(id -u) $HOME $PWD $A'`,
 			[]string{"0 /root /tmp 1"},
 		},
+		"the scripts of a SIF run as the user": {alice(), `echo 'export PATH="${PATH:-/opt}"' | sif 10-docker2singularity.sh
+			echo 'a=(x y); export A=${a[1]}:$HOME:$PWD:$(id -un):${OWN-none} IMAGE=; B=1; umask 77; echo hi' | sif 90-e.sh
+			job 'echo $A ${B-none} ${IMAGE-none} $(umask) $APPTAINER_NAME $APPTAINER_COMMAND; echo $PATH'`, []string{
+			"hi", "y:/home/a/alice:/link:alice:none none none 0077 b.sif exec",
+			ours + "/first:/opt:" + plan.UsualPath + ":/last:/.fermata/tools",
+		}},
+		"a script that exits": {alice(), `echo 'false; exit' | sif 90-e.sh; launch true; echo $?`, []string{
+			"fermata-init: read the image's environment: /.singularity.d/env/90-e.sh: it ends with exit status 1", "125",
+		}},
+		"apps": {alice(), `mkdir -p /scif/apps/{a,b}; echo 'export IS=$SINGULARITY_APPNAME' | sif 95-apps.sh b
+			job 'echo $IS'; sif 99-none.sh c </dev/null; launch true`,
+			[]string{"b", `fermata-init: the image has no app "c", but only a, b`}},
+		"no shell drops a variable": {alice(), `launch printenv my-var; launch ssh g2 printenv my-var
+			launch ssh g2 'true; printenv my-var'`, []string{"1", "1", "1"}},
 		"statuses": {alice(), `echo 'exit 3' >/data/plain; chmod +x /data/plain
 			for c in none ./none /etc/passwd ./plain; do launch $c 2>/dev/null; echo $?; done`,
 			[]string{"127", "127", "126", "3"}},

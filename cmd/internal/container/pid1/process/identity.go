@@ -17,6 +17,7 @@ type Identity struct {
 	Home     string // likewise
 	Env      []string
 	Dir      string
+	Umask    *uint32 // nil: the init's
 }
 
 // Getenv returns the value of a variable.
@@ -36,6 +37,14 @@ func (id Identity) With(variables ...string) Identity {
 		if name, _, valid := strings.Cut(v, "="); valid {
 			id.Env = append(slices.DeleteFunc(id.Env, func(old string) bool { return strings.HasPrefix(old, name+"=") }), v)
 		}
+	}
+	return id
+}
+
+// In returns the identity in another directory. If it has PWD, that follows.
+func (id Identity) In(dir string) Identity {
+	if id.Dir = dir; id.Getenv("PWD") != "" {
+		return id.With("PWD=" + dir)
 	}
 	return id
 }

@@ -119,6 +119,9 @@ func (t *Table) Start(c Command) (*Process, error) {
 	p := &Process{kills: memoryKills(), done: make(chan struct{})}
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if c.As.Umask != nil { // the init's own files get their modes by chmod, or are private
+		defer unix.Umask(unix.Umask(int(*c.As.Umask)))
+	}
 	if p.PID, err = syscall.ForkExec(path, c.Args, attributes); err != nil {
 		return nil, Explain(c.Args[0], c.As.abs(path), err)
 	}
@@ -152,6 +155,22 @@ func (id Identity) Find(name string) (string, error) {
 		}
 	}
 	return "", fmt.Errorf("run %s: it is in no directory of PATH: %w", name, fs.ErrNotExist)
+}
+
+// CanStart reports whether Find leads to a file that the kernel runs, without the help of a shell.
+func (id Identity) CanStart(name string) bool {
+	path, err := id.Find(name)
+	if err != nil || !IsProgram(id.abs(path)) {
+		return false
+	}
+	f, err := os.Open(id.abs(path))
+	if err != nil {
+		return false
+	}
+	defer func() { _ = f.Close() }() // only read
+	var magic [4]byte
+	_, _ = f.Read(magic[:]) // zeros are neither
+	return string(magic[:]) == "\x7fELF" || string(magic[:2]) == "#!"
 }
 
 // IsProgram reports whether path is a file that somebody may execute.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -15,7 +14,6 @@ import (
 
 	"fermata/cmd/internal/container/pid1/process"
 	"fermata/cmd/internal/container/plan"
-	"fermata/protocol/text"
 )
 
 // session is one channel for a command. Its fields belong to the goroutine that calls serve.
@@ -60,12 +58,9 @@ func (s *session) take(request *ssh.Request) (args []string, ok bool) {
 		return []string{process.Shell("/bin/bash", "/bin/sh")}, true
 	case request.Type == carryRequest && idle && s.terminal == nil:
 		return nil, s.takeCarried(request.Payload)
-	case request.Type == "exec" && idle && hasText && s.carried.prefix != nil && process.IsProgram("/bin/bash"):
-		// Other shells drop the functions that bash has exported.
-		return []string{"/bin/bash", "--norc", "-c", payload.Text}, true
 	case request.Type == "exec" && idle && hasText:
-		shell := process.Shell("/bin/sh")
-		return []string{shell, "-c", aliases(shell, s.as) + payload.Text}, true
+		args, s.as = commandOf(payload.Text, s.as, s.carried.prefix != nil)
+		return args, true
 	case request.Type == "subsystem" && idle && payload.Text == "sftp":
 		return []string{"/proc/self/exe", FilesArgument}, true
 	case request.Type == "signal" && !idle && unix.SignalNum("SIG"+payload.Text) != 0:
@@ -79,21 +74,6 @@ func (s *session) take(request *ssh.Request) (args []string, ok bool) {
 		return nil, ssh.Unmarshal(request.Payload, &to) == nil && s.terminal.resize(to) == nil
 	}
 	return nil, false
-}
-
-// aliases returns a line that makes our BusyBox run the image's programs. It would prefer its own of the same name,
-// whatever PATH says (FEATURE_SH_STANDALONE).
-func aliases(shell string, id process.Identity) (line string) {
-	if own, err := filepath.EvalSymlinks(shell); err != nil || own != plan.BusyBox {
-		return ""
-	}
-	applets, _ := os.ReadDir(plan.Tools) // they are in memory
-	for _, a := range applets {
-		if path, err := id.Find(a.Name()); err == nil && filepath.Dir(path) != plan.Tools {
-			line += text.Command("alias", a.Name()+"="+text.Command(path)) + "; "
-		}
-	}
-	return line + "\n"
 }
 
 func (s *session) start(args []string) error {

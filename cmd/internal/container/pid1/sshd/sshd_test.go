@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -14,8 +15,10 @@ import (
 
 	"fermata/cmd/internal/container/pid1/process"
 	"fermata/cmd/internal/container/pid1/sshd"
+	"fermata/cmd/internal/shell"
 	"fermata/protocol/login"
 	"fermata/protocol/mustrun"
+	"fermata/protocol/text"
 )
 
 // table is the only one, because it takes the status of every child.
@@ -35,7 +38,7 @@ func serve(t *testing.T, other login.Keys) (own login.Keys, dial func(string, ss
 	s, err := sshd.Listen(sshd.Config{
 		Address: "127.0.0.1:0", Keys: own, Authorized: []string{other.ClientPublic()}, Table: table(),
 		Identity: func(user string) (id process.Identity, err error) {
-			if id.Env = []string{"PATH=" + os.Getenv("PATH")}; user == "unknown" {
+			if id.Env = []string{"PATH=" + os.Getenv("PATH"), "my-var=1", "CDPATH=/"}; user == "unknown" {
 				err = exec.ErrNotFound
 			}
 			return id, err
@@ -98,6 +101,26 @@ func TestSession_LosesNoOutput(t *testing.T) {
 		if exit == nil || exit.ExitStatus() != 3 || !strings.HasSuffix(string(out), want) ||
 			strings.Count(string(out), "\n") < 50000 {
 			t.Errorf("terminal %t: %v, after %d bytes that end in %q", terminal, err, len(out), out[max(0, len(out)-30):])
+		}
+	}
+}
+
+func TestSession_StartsAPlainCommandWithoutAShell(t *testing.T) {
+	client, script := logIn(t), filepath.Join(t.TempDir(), "script")
+	must(t, os.WriteFile(script, []byte("echo no first line"), 0o700))
+	for line, want := range map[string]string{
+		"env": "PATH=" + os.Getenv("PATH") + "\nmy-var=1\nCDPATH=/\n",
+		text.Command("printf", "<%s>", "it's", "", `\ $a`, "\n"): "<it's><><\\ $a><\n>",
+		"A=1 printenv A":                  "1\n",
+		"echo  ${CDPATH}":                 "/\n",
+		"command -v cd":                   "cd\n",
+		script:                            "no first line\n",
+		shell.Line(`echo ${CDPATH-none}`): "none\n",
+	} {
+		s, err := client.NewSession()
+		must(t, err)
+		if got, err := s.Output(line); err != nil || string(got) != want {
+			t.Errorf("%s: got %q, %v", line, got, err)
 		}
 	}
 }
