@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"fermata/cmd/internal/campaign/outcome"
+	"fermata/cmd/internal/container/plan"
 	"fermata/protocol/api"
 	"fermata/protocol/wait"
 )
@@ -76,9 +78,36 @@ func (c *course) accountForGuests(ctx context.Context) {
 	if c.File.MayEnd != nil {
 		mayEnd = c.File.MayEnd.Candidates(c.Guests)
 	}
+	announced := c.announcedCrashes(ctx)
 	for _, guest := range c.Guests {
-		c.accountFor(guest, c.before[guest], now[guest], slices.Contains(mayEnd, guest))
+		if why, is := announced[guest]; is && !crashed(now[guest]) && !slices.Contains(mayEnd, guest) {
+			c.noteCrash(guest, why)
+		} else {
+			c.accountFor(guest, c.before[guest], now[guest], slices.Contains(mayEnd, guest))
+		}
 	}
+}
+
+// announcedCrashes returns the reasons of containers whose programs have failed, by guest. Such a guest panics only
+// when its disks are synced, and a fault may stall that, or boot the guest first.
+func (c *course) announcedCrashes(ctx context.Context) map[string]string {
+	reasons, follows := map[string]string{}, map[string]bool{}
+	_ = c.eachLine(ctx, func(guest, line string) { // the state of a guest tells if its node does not answer
+		if reason, is := strings.CutPrefix(line, plan.Prefix); line == plan.Crashes {
+			reasons[guest], follows[guest] = "its program has failed", true
+		} else if is && follows[guest] {
+			reasons[guest], follows[guest] = oneLine(reason), false
+		}
+	})
+	return reasons
+}
+
+func (c *course) noteCrash(guest, why string) {
+	at := c.note(time.Now(), outcome.Event{
+		Kind: outcome.CheckEvent, Guest: guest, Text: CrashCheck + ": " + why, Verdict: outcome.Fail,
+	}).AtUS
+	failed := outcome.Check{Name: CrashCheck, Guest: guest, Verdict: outcome.Fail, Reason: why, AtUS: at}
+	c.facts.Checks = slices.Insert(c.facts.Checks, 0, failed) // it explains the others
 }
 
 func (c *course) accountFor(guest string, before, now *api.GuestStatus, mayEnd bool) {
@@ -95,11 +124,7 @@ func (c *course) accountFor(guest string, before, now *api.GuestStatus, mayEnd b
 		c.lose(fmt.Sprintf("guest %s does not run: %s", guest, why))
 	case mayEnd:
 	case crashed(now):
-		at := c.note(time.Now(), outcome.Event{
-			Kind: outcome.CheckEvent, Guest: guest, Text: CrashCheck + ": " + why, Verdict: outcome.Fail,
-		}).AtUS
-		failed := outcome.Check{Name: CrashCheck, Guest: guest, Verdict: outcome.Fail, Reason: why, AtUS: at}
-		c.facts.Checks = slices.Insert(c.facts.Checks, 0, failed) // it explains the others
+		c.noteCrash(guest, why)
 	case poweredOff:
 		c.doubt("guest " + guest + " has powered itself off" + allow)
 	case now.GetResets().GetCount() > before.GetResets().GetCount()+c.resetsOf(guest):

@@ -16,6 +16,7 @@ import (
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/trial"
 	"fermata/cmd/internal/operatortest"
+	"fermata/cmd/internal/container/plan"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait/waittest"
@@ -190,6 +191,16 @@ func TestGuests_ThatEndAreNoticed(t *testing.T) {
 			}
 		}
 		w.want(c.verdict, c.reason, c.text, reset)
+	}
+}
+
+func TestGuests_ThatAnnounceACrashHaveCrashed(t *testing.T) {
+	for text, verdict := range map[string]outcome.Verdict{passes: fail, passes + "may_end: a": pass} {
+		w := newWorld(t)
+		w.print("a", "\r\n"+plan.Crashes+"\r\n"+plan.Prefix+"sh has ended with status 1\r\n")
+		if got := w.want(verdict, "", text, reset); verdict == fail && !strings.HasSuffix(got.Reason, "with status 1") {
+			t.Errorf("the reason is %q", got.Reason)
+		}
 	}
 }
 
