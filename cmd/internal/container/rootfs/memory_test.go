@@ -78,7 +78,7 @@ func TestLong_Memory(t *testing.T) {
 		"hard links": {most, "", func(i int) tar.Header {
 			return tar.Header{Name: fmt.Sprint(i), Typeflag: []byte{tar.TypeReg, tar.TypeLink}[min(i, 1)], Linkname: "0"}
 		}},
-		"whiteouts": {most, "", func(i int) tar.Header {
+		"whiteouts": {most - 1, "", func(i int) tar.Header {
 			return tar.Header{Name: []string{fmt.Sprint("d/", i), fmt.Sprint("d/.wh.", i-1), "d/.wh..wh..opq"}[i%3]}
 		}},
 	} {
