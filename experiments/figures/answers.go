@@ -1,5 +1,7 @@
 package main
 
+import "cmp"
+
 // answers holds the tables of docs/performance.md, by the names of their blocks.
 var answers = map[string]table{
 	"floor": {result: "floor", command: "floor -n 15", named: []line{
@@ -35,12 +37,6 @@ var answers = map[string]table{
 			{"transient, ms", spread("value")},
 			{"direct, ms", spread("beside")},
 		}},
-	"floors": {result: "floors", command: "restart -parts floors -memory 1024 -n 9", named: []line{
-		{"first checkpoint", "arm=first checkpoint, processor"},
-		{"its stages", "arm=first checkpoint, sum of the stages"},
-		{"eager restart", "arm=restart --eager, processor"},
-		{"its stages", "arm=restart --eager, sum of the stages"},
-	}, columns: []column{{"s/GiB", spread("values")}}},
 	"restart": {result: "restart", command: "restart -parts sizes -memory 512,4096 -n 2", named: []line{
 		{"`fermata rollback`, repeated", "arm=rollback, repeated"},
 		{"`fermata restart --lazy`", "arm=restart --lazy"},
@@ -74,6 +70,15 @@ var answers = map[string]table{
 		{"MPI job, s", spread("mpi_s")},
 		{"n", samples("mpi_s")},
 	}},
+	"conversion": {result: "conversion", command: "conversion", by: []string{"image"}, columns: []column{
+		{"image", func(rows []row) string { return cmp.Or(rows[0].text("image"), "Debian") }},
+		{"files", median("files")},
+		{"`pull`, s", spread("pull_s")},
+		{"ratio to `tar`", spread("ratio")},
+		{"space", only("tar_s=*", ratio("result_mib", "size_mib"))},
+		{"memory, MiB", largest("peak_rss_mib")},
+		{"n", samples("pull_s")},
+	}},
 	"containerboot": {result: "containerboot", command: "containerboot", columns: []column{
 		{"container, s", spread("container_s")},
 		{"ratio to BusyBox", spread("ratio_to_busybox")},
@@ -89,14 +94,6 @@ var answers = map[string]table{
 		{"ratio to own disk", spread("speed_to_own_disk")},
 		{"n", samples("read_site_s")},
 		{"server, MiB", largest("anchor_peak_mib")},
-	}},
-	"calls": {result: "calls", command: "calls", by: []string{"nodes"}, columns: []column{
-		{"nodes", largest("nodes")},
-		{"a node's checkpoint", largest("later")},
-		{"commit, for each node", largest("commit_per_node")},
-		{"move to a new node", largest("moved")},
-		{"stored again, %", largest("again_percent")},
-		{"manifest, MiB", largest("manifest_mib")},
 	}},
 	"loss": {result: "loss", command: "loss -guests 2 -n 40", named: []line{
 		{"undisturbed", "arm=nothing"},

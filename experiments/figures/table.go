@@ -147,7 +147,12 @@ func samples(path string) cell {
 
 // ratio shows the quotient of two medians in the first row.
 func ratio(of, to string) cell {
-	return func(rows []row) string { return number(rows[0].values(of).Median() / rows[0].values(to).Median()) }
+	return func(rows []row) string {
+		if len(rows) == 0 {
+			return ""
+		}
+		return number(rows[0].values(of).Median() / rows[0].values(to).Median())
+	}
 }
 
 func largest(path string) cell {

@@ -100,15 +100,20 @@ var details = map[string]table{
 		{"round trip, µs", spread("round_trip_us")},
 		{"processor, s/GB", spread("data_plane_s_per_gb")},
 	}},
-	"conversion": {result: "conversion", command: "conversion", columns: []column{
-		{"files", median("files")},
-		{"`pull`, s", spread("pull_s")},
-		{"`tar -xzf`, s", spread("tar_s")},
-		{"and `sync -f`, s", spread("tar_and_sync_s")},
-		{"ratio to `tar` alone", spread("ratio")},
-		{"most memory, MiB", largest("peak_rss_mib")},
-		{"n", samples("ratio")},
+	"calls": {result: "calls", command: "calls", by: []string{"nodes"}, columns: []column{
+		{"nodes", largest("nodes")},
+		{"a node's checkpoint", largest("later")},
+		{"commit, for each node", largest("commit_per_node")},
+		{"move to a new node", largest("moved")},
+		{"stored again, %", largest("again_percent")},
+		{"manifest, MiB", largest("manifest_mib")},
 	}},
+	"floors": {result: "floors", command: "restart -parts floors -memory 1024 -n 9", named: []line{
+		{"first checkpoint", "arm=first checkpoint, processor"},
+		{"its stages", "arm=first checkpoint, sum of the stages"},
+		{"eager restart", "arm=restart --eager, processor"},
+		{"its stages", "arm=restart --eager, sum of the stages"},
+	}, columns: []column{{"s/GiB", spread("values")}}},
 	"scale": {result: "scale", command: "scale -nodes 100,1000 -restarts 1", by: []string{"nodes"}, columns: []column{
 		{"nodes", largest("nodes")},
 		{"until the commit, ms", spread("commit_ms")},
