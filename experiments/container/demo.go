@@ -68,7 +68,7 @@ func (d demo) perform(ctx context.Context) (err error) {
 	if err := d.secondJob(ctx, u, args, saved); err != nil {
 		return err
 	}
-	return d.check(ctx, u.home)
+	return d.check(ctx, u.Home())
 }
 
 // firstJob returns an iteration that its checkpoint contains.
@@ -93,7 +93,7 @@ func (d demo) firstJob(ctx context.Context, u *user, args []string) (saved int, 
 	if err := j.cmd.Process.Signal(syscall.SIGSTOP); err != nil { // so it cannot react before end kills it
 		return 0, err
 	}
-	_, err = u.lab.KillAll(ctx, cluster)
+	_, err = u.Lab.KillAll(ctx, cluster)
 	return saved, err
 }
 
@@ -111,7 +111,7 @@ func (d demo) secondJob(ctx context.Context, u *user, args []string, saved int) 
 		return errors.New("the second job has not restarted the checkpoint")
 	}
 	d.say("the program has reached iteration %d, which is enough; asking it to stop", reached)
-	if err := u.lab.Command(ctx, d.out, nil, "exec", cluster+"/g1", "--", "touch", stopFile); err != nil {
+	if err := u.Lab.Command(ctx, d.out, nil, "exec", cluster+"/g1", "--", "touch", stopFile); err != nil {
 		return err
 	}
 	return j.succeeds(ctx)

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
-	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -19,87 +19,45 @@ import (
 
 	"fermata/coordinator/store"
 	"fermata/experiments/deb"
-	"fermata/experiments/internal/containers"
+	"fermata/experiments/internal/jobuser"
 	"fermata/experiments/labrun"
 )
 
 const (
-	nobody = 65534
 	key    = "solver"
 	budget = 10 * time.Minute // of each wait; emulated guests are slow on a busy machine
 )
 
 var (
 	nodes   = []string{"n1", "n2"}
-	cluster = store.JobCluster(nobody, key)
+	cluster = store.JobCluster(jobuser.ID, key)
 
 	iterationLine = regexp.MustCompile(`MPI-ITER iteration=(\d+) `)
 )
 
-// launcher is that of a batch system. Its fifth argument is the directory of n1's jobs.
-const launcher = `trap 'kill $anchors' TERM
-for node in n1 n2; do
-	"$1" "$2" "$3" "$4" "${5%/n1/jobs}/$node/jobs" "$6" "$7" &
-	anchors="$anchors $!"
-done
-wait; wait`
+// homeScript runs in the user's home, and brings the image and the program there.
+const homeScript = `cp -r "$1" image
+printf %s "$2" >solve
+chmod -R u+x,go= .
+chown -R --reference=. .`
 
-// siteScript runs above the lab's directory. It gives a user what a site would: a kernel, a cache, and a home.
-const siteScript = `guests=$1 image=$2 user=$3
-chmod 755 . fermata fermata-init lab lab/nodes lab/nodes/*
-mkdir -m 1777 cache
-mkdir boot home
-cp -rH "$guests/vmlinuz" "$guests/modules" boot
-printf %s "$4" >launcher
-chmod -R a+rX boot launcher
-cp -r "$image" home/image
-printf %s "$5" >home/solve
-chmod -R u+x,go= home
-chown -R "$user:$user" home`
-
-// user is an ordinary user of a lab, with a batch system that has nothing but a prolog, a launcher and an epilog.
+// user has the image and the program.
 type user struct {
-	lab        *labrun.Lab
-	site, home string
-	out        io.Writer
+	jobuser.User
+	out io.Writer
 }
 
 func newUser(ctx context.Context, lab *labrun.Lab, guestDir, image string, out io.Writer) (*user, error) {
-	site := filepath.Dir(lab.Dir)
-	guestDir, err := filepath.Abs(guestDir)
+	u, err := jobuser.New(ctx, lab, guestDir)
 	if err == nil {
-		_, err = containers.Provide(ctx, lab.Fermata, guestDir)
+		_, err = deb.Output(ctx, u.Home(), "sh", "-ec", homeScript, "sh", image, solve)
 	}
-	if err == nil {
-		_, err = deb.Output(ctx, site, "sh", "-ec", siteScript, "sh",
-			guestDir, image, strconv.Itoa(nobody), launcher, solve)
-	}
-	return &user{lab: lab, site: site, home: filepath.Join(site, "home"), out: out}, err
+	return &user{u, out}, err
 }
 
-// command returns a command of the user on the first node.
+// command returns a command of fermata.
 func (u *user) command(ctx context.Context, args ...string) *exec.Cmd {
-	agent, err := u.lab.AgentPID(nodes[0])
-	id := strconv.Itoa(nobody)
-	line := []string{"-t", strconv.Itoa(agent), "-n", "-S", id, "-G", id, u.lab.Fermata}
-	cmd := exec.CommandContext(ctx, "nsenter", append(line, args...)...)
-	cmd.Dir, cmd.Err = u.home, errors.Join(cmd.Err, err)
-	cmd.Env = []string{
-		"PATH=/usr/bin:/bin", "HOME=" + u.home,
-		"FERMATA_JOBS_DIR=" + filepath.Join(u.lab.Dir, "nodes", nodes[0], "jobs"),
-		"FERMATA_CONTAINER_CACHE=" + u.site + "/cache", "FERMATA_CONTAINER_KERNEL=" + u.site + "/boot/vmlinuz",
-	}
-	return cmd
-}
-
-// hook runs a prolog or an epilog on all nodes.
-func (u *user) hook(ctx context.Context, args ...string) (err error) {
-	for _, node := range nodes {
-		config := filepath.Join(u.lab.Dir, "nodes", node, "agent.yaml")
-		_, hookErr := deb.Output(ctx, "", u.lab.Fermata, append(args, "--config", config)...)
-		err = errors.Join(err, hookErr)
-	}
-	return err
+	return u.Command(ctx, append([]string{u.Lab.Fermata}, args...)...)
 }
 
 // job is a run of "fermata job run".
@@ -115,13 +73,11 @@ type job struct {
 
 // submit starts a job. The caller must call end.
 func (u *user) submit(ctx context.Context, id string, args ...string) (*job, error) {
-	if err := u.hook(ctx, "job", "begin", "--job", id, "--user", strconv.Itoa(nobody)); err != nil {
+	if err := u.Begin(ctx, id, nodes...); err != nil {
 		return nil, err
 	}
 	j := &job{user: u, id: id, ended: make(chan struct{})}
-	j.cmd = u.command(ctx, append([]string{
-		"job", "run", "--job", id, "--key", key, "--nodes", strconv.Itoa(len(nodes)), "--launcher", "sh ../launcher",
-	}, args...)...)
+	j.cmd = u.command(ctx, slices.Concat([]string{"job", "run", "--job", id, "--key", key}, u.TwoNodes(), args)...)
 	j.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	output, err := j.cmd.StdoutPipe()
 	if err == nil {
@@ -196,7 +152,7 @@ func (j *job) succeeds(ctx context.Context) error {
 
 // end kills what is left of the job, and runs its epilogs.
 func (j *job) end() error {
-	all, err := labrun.Using(j.user.site)
+	all, err := labrun.Using(j.user.Site)
 	for _, p := range all { // the launcher has its own process group
 		if session, _ := unix.Getsid(p.PID); session == j.cmd.Process.Pid {
 			err = errors.Join(err, labrun.Kill(p.PID))
@@ -204,7 +160,7 @@ func (j *job) end() error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	err = errors.Join(err, j.user.hook(ctx, "job", "end", "--job", j.id))
+	err = errors.Join(err, j.user.End(ctx, j.id, nodes...))
 	return errors.Join(err, labrun.Poll(ctx, time.Minute, "job "+j.id+" to be gone", func() (bool, error) {
 		return j.hasEnded(), nil
 	}))
