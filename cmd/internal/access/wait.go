@@ -39,6 +39,8 @@ type Wait struct {
 	Longer string
 	// Ready is called for one guest at a time. After LookAtCloudInit, unsettled may be cloudinit.ErrRuns or ErrFailed.
 	Ready func(g Guest, unsettled error)
+	// Hopeless replaces ForGood.
+	Hopeless Verdict
 }
 
 // CloudInit is what a Wait does about cloud-init.
@@ -54,6 +56,30 @@ const (
 // For returns when each of the guests, which belong to one cluster, has run a command for its user. It fails at once if
 // waiting cannot help, and otherwise after the timeout, with a reason.
 func (w Wait) For(ctx context.Context, op api.OperatorClient, guests []Guest) error {
+	if len(guests) == 0 {
+		return ctx.Err()
+	}
+	if w.Hopeless == nil {
+		w.Hopeless = ForGood
+	}
+	var mu sync.Mutex
+	refusing := map[string]bool{} // the guests whose latest attempt has failed; guarded by mu
+	hopeless := func(c *api.Cluster, g *api.GuestStatus) bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return refusing[g.GetName()] && w.Hopeless(c, g)
+	}
+	return Watching(ctx, op, guests[0].Cluster, hopeless, func(ctx context.Context) error {
+		return w.forAll(ctx, op, guests, func(g Guest, reason error) {
+			mu.Lock()
+			defer mu.Unlock()
+			refusing[g.Name] = reason != nil
+		})
+	})
+}
+
+// forAll tells tried why a guest is not ready, and then nil.
+func (w Wait) forAll(ctx context.Context, op api.OperatorClient, guests []Guest, tried func(Guest, error)) error {
 	limited, cancel := context.WithTimeout(ctx, w.Timeout)
 	defer cancel()
 	group, limited := errgroup.WithContext(limited)
@@ -70,6 +96,7 @@ func (w Wait) For(ctx context.Context, op api.OperatorClient, guests []Guest) er
 	for _, g := range guests {
 		group.Go(func() error {
 			return w.forOne(limited, op, g, func(reason, unsettled error) {
+				tried(g, reason)
 				mu.Lock()
 				defer mu.Unlock()
 				if reasons[g] = reason; reason == nil && w.Ready != nil {

@@ -3,6 +3,7 @@ package batch
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"fermata/cmd/internal/access"
@@ -16,6 +17,7 @@ import (
 type logins struct {
 	target   remote.Target
 	cluster  string
+	worksIn  string // the guest of the command
 	bootTime time.Duration
 }
 
@@ -36,7 +38,14 @@ func (l logins) Await(ctx context.Context, guests []jobscript.Guest) error {
 	for _, g := range guests {
 		all = append(all, access.Guest{Cluster: l.cluster, Name: g.Name})
 	}
-	err = access.Wait{Timeout: l.bootTime, Longer: "--boot-time gives it longer"}.For(ctx, conn, all)
+	isOff := func(c *api.Cluster, g *api.GuestStatus) bool { // any other end of a guest is that of the attempt
+		return g.GetName() != l.worksIn && g.GetEnding() == api.GuestEnding_GUEST_ENDING_POWERED_OFF && access.ForGood(c, g)
+	}
+	err = access.Wait{Timeout: l.bootTime, Longer: "--boot-time gives it longer", Hopeless: isOff}.For(ctx, conn, all)
+	if errors.Is(err, access.ErrEnded) { // as when its time is up, because no further try can help
+		said := strings.TrimSuffix(err.Error(), "; "+fault.HintOf(err))
+		return fault.WithHint(fault.New(fault.Deadline, "%s", said), "a job's command needs all its guests")
+	}
 	if err != nil && ctx.Err() == nil {
 		// The guests are not to blame if this coordinator has gone meanwhile.
 		if _, gone := access.Guests(ctx, conn, l.cluster); gone != nil {

@@ -285,7 +285,7 @@ func (r *runner) configureScript(cfg *attempt.Config, target remote.Target) {
 		cfg.Show = s.Previews.Refresh
 	}
 	cfg.Work = func(ctx context.Context, cluster string) (int, error) {
-		status, err := s.Run(ctx, logins{target: target, cluster: cluster, bootTime: s.BootTime})
+		status, err := s.Run(ctx, logins{target: target, cluster: cluster, worksIn: s.Guests[0].Name, bootTime: s.BootTime})
 		inGuest := errors.Is(err, jobscript.ErrResultsInGuest)
 		if err != nil && !inGuest {
 			return status, err

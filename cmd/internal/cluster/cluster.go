@@ -167,23 +167,34 @@ func (o *operator) mentionCheckpoints(ctx context.Context, conn *remote.Conn, cl
 }
 
 func newClusterStopCommand(o *operator) *cobra.Command {
-	return o.Confirms(o.Follows(&cobra.Command{
+	var orderly shutdownFlags
+	c := &cobra.Command{
 		Use:   "stop CLUSTER",
 		Short: "Stop every guest of a cluster and keep its checkpoints",
 		Long: `Stop every guest of a cluster and keep its checkpoints. Its newest transient
 checkpoint is drained afterwards. Before you power nodes off, see in
-"fermata cluster show" that nothing is left to drain.`,
+"fermata cluster show" that nothing is left to drain.
+
+` + shutdownHelp,
 		Example:           "  fermata cluster stop demo",
 		Args:              verb.Names("CLUSTER"),
 		ValidArgsFunction: o.completeClusters,
 		RunE: func(c *cobra.Command, args []string) error {
-			return o.changeCluster(c.Context(), "stop cluster "+args[0],
-				"the stop is abandoned, and guests that have not ended yet keep running",
-				func(ctx context.Context, conn *remote.Conn) (grpc.ServerStreamingClient[api.Event], error) {
-					return conn.StopCluster(ctx, &api.StopClusterRequest{Name: args[0]})
+			if err := orderly.check(c); err != nil {
+				return err
+			}
+			o.Env.OnInterrupt("the stop is abandoned, and guests that have not ended yet keep running")
+			return o.Call(c.Context(), "stop cluster "+args[0], func(conn *remote.Conn) error {
+				return orderly.before(c.Context(), o, conn, args[0], func(ctx context.Context) error {
+					return o.printChanged(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
+						return conn.StopCluster(ctx, &api.StopClusterRequest{Name: args[0]})
+					})
 				})
+			})
 		},
-	}), func(args []string) string {
+	}
+	orderly.add(c)
+	return o.Confirms(o.Follows(c), func(args []string) string {
 		return "this ends every guest of cluster " + args[0] + ", and everything since its newest checkpoint is lost"
 	})
 }
@@ -193,15 +204,20 @@ checkpoint is drained afterwards. Before you power nodes off, see in
 func (o *operator) changeCluster(ctx context.Context, do, onInterrupt string, open func(context.Context, *remote.Conn) (grpc.ServerStreamingClient[api.Event], error)) error {
 	o.Env.OnInterrupt(onInterrupt)
 	return o.Call(ctx, do, func(conn *remote.Conn) error {
-		event, err := o.Follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) { return open(ctx, conn) })
-		if err != nil {
-			return err
-		}
-		if event.GetCluster() == nil {
-			return verb.WrongResult(event)
-		}
-		return o.Print(view.OfCluster(event.GetCluster()))
+		return o.printChanged(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) { return open(ctx, conn) })
 	})
+}
+
+// printChanged follows a long call whose result is the cluster, and prints that.
+func (o *operator) printChanged(ctx context.Context, open func(context.Context) (grpc.ServerStreamingClient[api.Event], error)) error {
+	event, err := o.Follow(ctx, open)
+	if err != nil {
+		return err
+	}
+	if event.GetCluster() == nil {
+		return verb.WrongResult(event)
+	}
+	return o.Print(view.OfCluster(event.GetCluster()))
 }
 
 // drainBudget replaces the usual limit of a call that waits for a drain. The coordinator ends one that stalls.

@@ -16,6 +16,7 @@ import (
 func newDownCommand(o *operator) *cobra.Command {
 	var req teardown.Request
 	var dryRun bool
+	var orderly shutdownFlags
 	c := &cobra.Command{
 		Use:   "down CLUSTER",
 		Short: "Stop and delete a cluster",
@@ -35,7 +36,9 @@ gone, too. Images and branches always stay, and keep their data.
 
 The command refuses the cluster of a batch job, and adopted guests, for which
 there is "fermata release". After an interruption, repeat it. A cluster that has
-been deleted is no error while its checkpoints or the history tell of it.`,
+been deleted is no error while its checkpoints or the history tell of it.
+
+` + shutdownHelp,
 		Example: `  fermata down sim
   fermata down sim --delete-checkpoints --dry-run`,
 		Args:              verb.Names("CLUSTER"),
@@ -45,6 +48,9 @@ been deleted is no error while its checkpoints or the history tell of it.`,
 	c.RunE = func(c *cobra.Command, args []string) error {
 		ctx := c.Context()
 		req.Cluster = args[0]
+		if err := orderly.check(c); err != nil {
+			return err
+		}
 		return o.Call(ctx, "take down cluster "+req.Cluster, func(conn *remote.Conn) error {
 			plan, err := teardown.New(ctx, conn, req)
 			if err != nil {
@@ -59,7 +65,10 @@ been deleted is no error while its checkpoints or the history tell of it.`,
 				}
 			}
 			o.Env.OnInterrupt("a stop that has begun goes on; repeat the command to finish the rest")
-			done, err := plan.Execute(ctx, o.teardownSteps(conn, req.Cluster))
+			steps := o.teardownSteps(conn, req.Cluster)
+			stop := steps.Stop
+			steps.Stop = func(ctx context.Context) error { return orderly.before(ctx, o, conn, req.Cluster, stop) }
+			done, err := plan.Execute(ctx, steps)
 			if err != nil {
 				return err
 			}
@@ -69,6 +78,8 @@ been deleted is no error while its checkpoints or the history tell of it.`,
 	c.Flags().BoolVar(&req.DeleteCheckpoints, "delete-checkpoints", false, "also delete all its checkpoints")
 	c.Flags().BoolVar(&req.Force, "force", false, "give up what is on nodes that do not answer")
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "only show what would go and what would stay")
+	orderly.add(c)
+	c.MarkFlagsMutuallyExclusive("shutdown", "force")
 	return o.Follows(c)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -104,7 +105,9 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
 		return o.Call(c.Context(), "bring up cluster "+s.Name, func(conn *remote.Conn) error {
 			cluster, err := o.createAndStart(c.Context(), conn, s.Name, canonical)
 			if err == nil && waits && len(guests) > 0 {
-				err = watching(c.Context(), conn, s.Name, containers, func(ctx context.Context) error {
+				// Even if a recovery follows, its program would probably end again.
+				isContainer := func(_ *api.Cluster, g *api.GuestStatus) bool { return slices.Contains(containers, g.GetName()) }
+				err = access.Watching(c.Context(), conn, s.Name, isContainer, func(ctx context.Context) error {
 					return o.awaitBoot(ctx, conn, guests, timeout, cloudInit)
 				})
 			}
@@ -221,8 +224,8 @@ func (o *operator) awaitBoot(ctx context.Context, conn *remote.Conn, guests []ac
 	o.Env.OnInterrupt("the guests keep running")
 	o.Env.Notice("the guests are booting; waiting up to %s for %s", timeout, awaited)
 	err := o.awaitGuests(ctx, conn, guests, timeout, cloudInit, func(g access.Guest) { o.Env.Notice("%s %s", g, ready) })
-	if err != nil {
+	if err != nil && !errors.Is(err, access.ErrEnded) {
 		return fmt.Errorf("it keeps running, but: %w", err)
 	}
-	return nil
+	return err
 }

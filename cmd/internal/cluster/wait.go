@@ -29,7 +29,8 @@ func newClusterWaitCommand(o *operator) *cobra.Command {
 
 GUESTS is a list such as g1,g[4-7]; without it, all are meant. When the time is
 up, the error names the guests that are not ready, and the reason. It also says
-whether the console of such a guest still grows, as in a slow boot.
+whether the console of such a guest still grows, as in a slow boot. If one has
+ended, the command fails at once, unless an automatic recovery will follow.
 
 A guest accepts logins before cloud-init has run its user data. --cloud-init
 also waits for the end of that. If cloud-init has failed in the guest's present
