@@ -87,7 +87,8 @@ func newRootCommand(env *app.Env) *cobra.Command {
 	op.Remote.AddFlags(root.PersistentFlags())
 	inGroup(root, groupOperate, cluster.Commands(op, repo.CheckpointCommands(op)...)...)
 	inGroup(root, groupOperate, node.Command(op), campaign.Command(op), bench.Command(op))
-	inGroup(root, groupOperate, repo.ImageCommand(op, cluster.CheckpointFlushed), container.Command(op), repo.Command(op))
+	inGroup(root, groupOperate, repo.ImageCommand(op, cluster.CheckpointFlushed), repo.Command(op),
+		container.Command(op, container.RefillCommand(op, repo.NewSaved(op))))
 	monitor.Trace(env, root.Commands()...)
 	inGroup(root, groupBatch, batch.Commands(op)...)
 	inGroup(root, groupMachine, setup.Command(env))

@@ -14,6 +14,7 @@ import (
 	"fermata/imageio/scrub"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/identity"
 	"fermata/protocol/text"
 )
 
@@ -81,6 +82,9 @@ func (a *Archive) Show(ctx context.Context, cluster string, epoch uint64) (*api.
 		return nil, fmt.Errorf("show checkpoint %s: %w", record.ID(cluster, epoch), err)
 	}
 	out := entryOf(cluster, repository.Entry{Epoch: epoch, Manifest: m, Damage: known})
+	if caller, _ := identity.PeerFromContext(ctx); caller.Role != identity.Viewer { // it may contain secrets
+		out.SpecYaml = m.Spec
+	}
 	switch out.UniqueBytes, err = uniqueBytes(ctx, a.storage(ctx), m); {
 	case errors.Is(err, repository.ErrCorrupt):
 		if known == nil {

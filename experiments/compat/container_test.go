@@ -66,7 +66,8 @@ func checkCache(t *testing.T, commit string) {
 			pull := func(binary string) facts {
 				f := facts{}
 				said := output(t, "", binary, "container", "pull", image, "--cache", cache, "-o", "yaml")
-				listed := output(t, cache, "find", ".", "-mindepth", "2", "-printf", `%p was written at %T@\n`)
+				listed := output(t, cache, "find", ".", "-mindepth", "2", "!", "-type", "d",
+					"!", "-name", "stop-signal", "-printf", `%p was written at %T@\n`) // the release has no such file
 				for line := range strings.Lines(string(said) + string(listed)) {
 					f[line] = true
 				}

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/internal/imagelock"
+	"fermata/internal/provenance"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/vmm/qemu"
@@ -87,7 +88,7 @@ func (m *Images) Reopen(
 	}
 	if err != nil {
 		m.Close(chain)
-		return nil, err
+		return nil, provenance.Of(guest).Explain(err, cluster)
 	}
 	return chain, nil
 }

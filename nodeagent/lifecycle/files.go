@@ -1,15 +1,22 @@
 package lifecycle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 
+	"fermata/internal/provenance"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 )
+
+// explainPurge names the remedy if the cache of containers has lost a file of a guest. image is nil if the guest boots.
+func explainPurge(err error, cluster string, spec *api.GuestSpec, image *api.GuestImage) error {
+	return provenance.Of(spec).Explain(err, cmp.Or(image.GetCheckpoint(), cluster))
+}
 
 // placeFiles puts the guest's boot files into its runtime directory. It takes them from the image
 // if there is one, else from the paths in the specification.

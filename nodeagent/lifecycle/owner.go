@@ -55,9 +55,10 @@ func (launched) checkLazy(*api.GuestSpec) error { return nil }
 func (launched) check(ctx context.Context, c *guestCheck) error {
 	c.space.addGuest(c.spec)
 	if c.image.GetPoweredOff() {
-		return c.disks(ctx)
+		return explainPurge(c.disks(ctx), c.cluster, c.spec, c.image)
 	}
-	errs := []error{c.bootFiles(ctx), c.disks(ctx), c.keeper.checkHugePages(c.spec)}
+	files := explainPurge(errors.Join(c.bootFiles(ctx), c.disks(ctx)), c.cluster, c.spec, c.image)
+	errs := []error{files, c.keeper.checkHugePages(c.spec)}
 	if c.image == nil && errors.Join(errs...) == nil {
 		errs = append(errs, c.boot(ctx))
 	}
@@ -71,7 +72,7 @@ func (launched) start(ctx context.Context, b *builder) error {
 	if err := b.keeper.checkHugePages(b.guest.Spec); err != nil { // the coordinator may have skipped the check
 		return err
 	}
-	return b.launch(ctx)
+	return explainPurge(b.launch(ctx), b.guest.Cluster, b.guest.Spec, b.image)
 }
 
 func (launched) handBack(context.Context, guest.Machine) error { return nil }

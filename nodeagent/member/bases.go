@@ -5,7 +5,9 @@ import (
 	"errors"
 	"time"
 
+	"fermata/internal/provenance"
 	"fermata/nodeagent/hostfile"
+	"fermata/protocol/api"
 )
 
 // recheckBudget bounds how long the preparation of a round may read base images. That is enough for
@@ -22,8 +24,15 @@ func (s *session) recheckBases(ctx context.Context, g *guestCut) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, recheckBudget)
 	defer cancel()
-	if _, err := s.node.Images.Below(hostfile.As(ctx, g.Spec.User), g.Cluster, g.Spec.Name, g.Spec.Disks, &g.Bases); !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := s.basesOf(ctx, g); !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
 	return nil
+}
+
+// basesOf returns the base images of a guest, unless they have changed or gone. QEMU may still have one open that has
+// gone, but a checkpoint that cannot be restarted must not pass for one that can.
+func (s *session) basesOf(ctx context.Context, g *guestCut) ([]*api.BaseFile, error) {
+	files, err := s.node.Images.Below(hostfile.As(ctx, g.Spec.User), g.Cluster, g.Spec.Name, g.Spec.Disks, &g.Bases)
+	return files, provenance.Of(g.Spec).Explain(err, g.Cluster)
 }

@@ -67,7 +67,7 @@ func (s resumedSession) persistFinished(
 		return nil, err
 	}
 	image := &api.GuestImage{Guest: g.Spec.Name, PoweredOff: true}
-	image.Files, err = s.node.Images.Below(hostfile.As(ctx, g.Spec.User), g.Cluster, g.Spec.Name, g.Spec.Disks, &g.Bases)
+	image.Files, err = s.basesOf(ctx, g)
 	if err != nil {
 		return nil, err
 	}

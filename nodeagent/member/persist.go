@@ -11,7 +11,6 @@ import (
 
 	"fermata/nodeagent/fabric"
 	"fermata/nodeagent/guest"
-	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/storage"
 	"fermata/nodeagent/wire"
@@ -111,7 +110,7 @@ func (s resumedSession) persistGuest(ctx context.Context, g *guestCut, meter *st
 	}
 	g.report.BypassDropped = wire.DroppedOnBridges(g.Guest) - g.dropped
 	gi := &api.GuestImage{Guest: g.Spec.Name, ExcludedMemory: guest.Ranges(g.registered), Storage: guest.StorageUses(fingerprint)}
-	if gi.Files, err = s.node.Images.Below(hostfile.As(ctx, g.Spec.User), g.Cluster, g.Spec.Name, g.Spec.Disks, &g.Bases); err != nil {
+	if gi.Files, err = s.basesOf(ctx, g); err != nil {
 		return nil, err
 	}
 	if gi.Machine, err = json.Marshal(fingerprint.SavedOn(s.node.Host.CPUVendor)); err != nil {

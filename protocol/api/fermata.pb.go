@@ -6874,6 +6874,9 @@ type Checkpoint struct {
 	Level      string   `protobuf:"bytes,27,opt,name=level,proto3" json:"level,omitempty"`                              // "transient" if it is only in the tiers of nodes; empty: it is stable, in the repository
 	Since      uint64   `protobuf:"varint,40,opt,name=since,proto3" json:"since,omitempty"`                             // epoch in which the incarnation began of which it was taken; 0: unknown
 	Origin     string   `protobuf:"bytes,41,opt,name=origin,proto3" json:"origin,omitempty"`                            // ID of the checkpoint from which that was restarted or branched; empty: it was booted
+	// spec_yaml is the specification with which it restarts. Only GetCheckpoint sets it: for a stable checkpoint, and
+	// unless the caller is a viewer.
+	SpecYaml []byte `protobuf:"bytes,46,opt,name=spec_yaml,json=specYaml,proto3" json:"spec_yaml,omitempty"`
 	// Only the answer to a request with then_stop has these fields.
 	Final         bool   `protobuf:"varint,42,opt,name=final,proto3" json:"final,omitempty"`                      // the guests have ended, and have not run after the cut
 	NotFinal      string `protobuf:"bytes,43,opt,name=not_final,json=notFinal,proto3" json:"not_final,omitempty"` // why final is not set
@@ -7120,6 +7123,13 @@ func (x *Checkpoint) GetOrigin() string {
 		return x.Origin
 	}
 	return ""
+}
+
+func (x *Checkpoint) GetSpecYaml() []byte {
+	if x != nil {
+		return x.SpecYaml
+	}
+	return nil
 }
 
 func (x *Checkpoint) GetFinal() bool {
@@ -14297,7 +14307,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a;\n" +
 	"\rRefusalsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xfe\a\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x9b\b\n" +
 	"\n" +
 	"Checkpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -14337,7 +14347,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\bwarnings\x18\x1a \x03(\tR\bwarnings\x12\x14\n" +
 	"\x05level\x18\x1b \x01(\tR\x05level\x12\x14\n" +
 	"\x05since\x18( \x01(\x04R\x05since\x12\x16\n" +
-	"\x06origin\x18) \x01(\tR\x06origin\x12\x14\n" +
+	"\x06origin\x18) \x01(\tR\x06origin\x12\x1b\n" +
+	"\tspec_yaml\x18. \x01(\fR\bspecYaml\x12\x14\n" +
 	"\x05final\x18* \x01(\bR\x05final\x12\x1b\n" +
 	"\tnot_final\x18+ \x01(\tR\bnotFinal\x12\x18\n" +
 	"\astopped\x18, \x01(\bR\astopped\"\xf1\v\n" +

@@ -110,6 +110,15 @@ func settingsOf(s *spec.Spec) string {
 type containers struct {
 	now, before booted
 	unread      error // why now is only before, which may continue a checkpoint, but must not boot
+
+	running chan booted // gets the one that the guests are made of, once they run
+}
+
+func (c *containers) runs(b booted) {
+	select {
+	case c.running <- b:
+	default: // a restart within the attempt keeps the images
+	}
 }
 
 // resolve turns the containers of a specification into guests.
@@ -125,8 +134,14 @@ func (r *runner) resolve(ctx context.Context, s *spec.Spec) (*containers, error)
 		use = plan.Host
 	}
 	c := &containers{now: booted{Job: r.id, Use: use, Settings: settingsOf(s), Written: string(written)}}
+	c.running = make(chan booted, 1)
 	if r.inherits() {
 		c.before, _ = jobstate.Load[booted](r.notes, bootedNote) // without it, the image is read again
+	}
+	if c.before.Resolved != "" && !c.before.whole() { // its source may be another than today's
+		if err := r.refill(ctx, c.before); err != nil && ctx.Err() == nil {
+			r.sayLost(err)
+		}
 	}
 	known := c.before.Written == c.now.Written && c.before.Use == use
 	if known && r.requeued && c.before.Job == r.id && c.before.whole() {
@@ -179,6 +194,7 @@ func (r *runner) noteContainers(c *containers, restarted bool) error {
 		note = c.now
 	case note.Resolved == "": // the job that has booted them had another directory
 		r.env.Notice("the guests continue from a checkpoint with its own image, which may not be this job's; %s", anew)
+		c.runs(c.now)
 		return nil
 	case note.Use != c.now.Use:
 		return fault.WithHint(
@@ -191,6 +207,7 @@ func (r *runner) noteContainers(c *containers, restarted bool) error {
 		r.env.Notice("the guests continue from a checkpoint, so the changes to the containers have no effect; %s", anew)
 	}
 	note.Job = r.id
+	c.runs(note)
 	if err := jobstate.Save(r.notes, bootedNote, note); err != nil {
 		r.env.Notice("cannot note the image, so later attempts will read it again: %v", err)
 	}

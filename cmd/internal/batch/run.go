@@ -362,6 +362,7 @@ func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, err
 	if r.script.Command != nil {
 		r.configureScript(&cfg, remote.JobTarget(job))
 	}
+	defer r.guardCache(ctx)()
 	return attempt.Run(ctx, cfg)
 }
 

@@ -61,7 +61,7 @@ may have 256 GiB and 2,000,000 files. Converting takes up to 256 MiB of memory,
 plus the window of a layer from "zstd --long", which may have up to 2 GiB.`
 
 // Command returns the command "container" with its subcommands.
-func Command(op *verb.Operator) *cobra.Command {
+func Command(op *verb.Operator, more ...*cobra.Command) *cobra.Command {
 	var shared string
 	c := &cobra.Command{
 		Use:   "pull SOURCE",
@@ -84,7 +84,7 @@ func Command(op *verb.Operator) *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&shared, "cache", "", "`DIR` (default: the site's)")
-	return verb.Group("container", "Turn container images into disks", op.Follows(c))
+	return verb.Group("container", "Turn container images into disks", append(more, op.Follows(c))...)
 }
 
 func siteOf(op *verb.Operator) (site.Site, error) {

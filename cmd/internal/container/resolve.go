@@ -12,6 +12,7 @@ import (
 	"fermata/cmd/internal/container/site"
 	"fermata/cmd/internal/verb"
 	"fermata/coordinator/spec"
+	"fermata/internal/provenance"
 	"fermata/protocol/text"
 )
 
@@ -29,16 +30,18 @@ func Resolve(ctx context.Context, op *verb.Operator, s *spec.Spec, use plan.Use)
 	if !s.HasContainers() {
 		return out, nil
 	}
-	r := resolver{op: op, use: use, kernels: map[string]*kernel.Kernel{}, images: map[string]cache.Entry{}}
-	if r.site, err = siteOf(op); err != nil {
+	r, err := newResolver(op)
+	if err != nil {
 		return out, err
 	}
-	if r.cache, err = openCache(r.site); err != nil {
+	own, err := openCache(r.site)
+	if err != nil {
 		return out, err
 	}
 	if r.programs, err = r.site.Programs(ctx); err != nil {
 		return out, err
 	}
+	var all []recorded
 	boots := map[string]boot{} // equal guests share theirs
 	for i := range s.Guests {
 		g := &s.Guests[i]
@@ -48,11 +51,12 @@ func Resolve(ctx context.Context, op *verb.Operator, s *spec.Spec, use plan.Use)
 		key := fmt.Sprintf("%#v %#v %q", *g.Container, *g.CloudInit, g.Kernel)
 		b, made := boots[key]
 		if !made {
-			if b, err = r.prepare(ctx, g); err != nil {
+			if b, err = r.prepare(ctx, own, g, use); err != nil {
 				return out, fmt.Errorf("container %s: %w", text.Shown(g.Container.Image), err)
 			}
 			boots[key] = b
 		}
+		all = append(all, recorded{g, b.record, !made})
 		if b.apply(g); i == 0 && b.dir != "/" {
 			out.Dir = b.dir
 		}
@@ -60,25 +64,36 @@ func Resolve(ctx context.Context, op *verb.Operator, s *spec.Spec, use plan.Use)
 	for _, k := range r.kernels {
 		out.Kernels = append(out.Kernels, k.Path)
 	}
+	if !record(s, all) {
+		op.Env.Notice("the specification has no room for all that would mend the cache after a purge")
+	}
 	return out, nil
 }
 
 // resolver reads each kernel and image once, so that all guests get the same one.
 type resolver struct {
 	op       *verb.Operator
-	use      plan.Use
 	site     site.Site
-	cache    cache.Cache
 	programs initramfs.Programs
 	kernels  map[string]*kernel.Kernel // by the paths in the specification
 	images   map[string]cache.Entry
 }
 
+func newResolver(op *verb.Operator) (r *resolver, err error) {
+	r = &resolver{op: op, kernels: map[string]*kernel.Kernel{}, images: map[string]cache.Entry{}}
+	r.site, err = siteOf(op)
+	return r, err
+}
+
 // boot is the files of a container's guest.
-type boot struct{ kernel, initrd, root, dir string }
+type boot struct {
+	cache.Boot
+	root, dir string
+	record    provenance.Record
+}
 
 func (b boot) apply(g *spec.Guest) {
-	g.Kernel, g.Initrd, g.Cmdline = b.kernel, b.initrd, strings.TrimSpace(cmdline+" "+g.Cmdline)
+	g.Kernel, g.Initrd, g.Cmdline = b.Kernel, b.Initrd, strings.TrimSpace(cmdline+" "+g.Cmdline)
 	g.Disks = append([]spec.Disk{
 		{Name: spec.ImageDisk, Path: b.root, Format: "raw", ReadOnly: true},
 		{Name: spec.ChangesDisk, SizeBytes: g.Container.DiskBytes},
@@ -91,41 +106,52 @@ func IsResolved(g spec.Guest) bool {
 	return g.CloudInit != nil && g.CloudInit.User == plan.Login && strings.HasPrefix(g.Cmdline, cmdline)
 }
 
-func (r *resolver) prepare(ctx context.Context, g *spec.Guest) (b boot, err error) {
-	k, err := r.kernel(g.Kernel) // first, because a conversion may take long
-	if err != nil {
+func (r *resolver) prepare(ctx context.Context, own cache.Cache, g *spec.Guest, use plan.Use) (b boot, err error) {
+	if _, err := r.kernel(g.Kernel); err != nil { // first, because a conversion may take long
 		return b, err
 	}
 	image, known := r.images[g.Container.Image]
 	if !known {
-		if image, err = pull(ctx, r.op, r.cache, g.Container.Image); err != nil {
+		if image, err = pull(ctx, r.op, own, g.Container.Image); err != nil {
 			return b, err
 		}
 		r.images[g.Container.Image] = image
 	}
-	content := initramfs.Content{Programs: r.programs, ChangesBytes: g.Container.DiskBytes}
-	if content.Plan, err = planOf(g, image, r.use); err != nil {
-		return b, err
-	}
-	var wishes []string
-	if r.use.HasCommand() {
-		wishes = []string{"fuse"} // for shared directories
-	}
-	if content.Modules, content.LateModules, err = k.Modules(image.FileSystem, wishes...); err != nil && g.Kernel == "" {
-		return b, r.site.OtherKernel(err)
-	} else if err != nil {
-		return b, err
-	}
-	initrd, err := content.Build(ctx)
+	content, p, err := r.build(ctx, g, image, use)
 	if err != nil {
 		return b, err
 	}
-	b.root, b.dir = image.Path, content.Plan.Dir
-	if b.kernel, err = r.cache.Put("kernel", k.Image); err != nil {
+	b.root, b.dir = image.Path, p.Dir
+	if b.record, err = recordOf(g, image, use); err != nil {
 		return b, err
 	}
-	b.initrd, err = r.cache.Put("initrd", initrd)
+	b.Boot, err = own.PutBoot(content)
 	return b, err
+}
+
+// build makes the boot files of a container. All that it takes from its arguments must be in a recipe.
+func (r *resolver) build(ctx context.Context, g *spec.Guest, image cache.Entry,
+	use plan.Use) (out cache.BootContent, p plan.Plan, err error) {
+	k, err := r.kernel(g.Kernel)
+	if err != nil {
+		return out, p, err
+	}
+	if p, err = planOf(g, image, use); err != nil {
+		return out, p, err
+	}
+	content := initramfs.Content{Programs: r.programs, Plan: p, ChangesBytes: g.Container.DiskBytes}
+	var wishes []string
+	if use.HasCommand() {
+		wishes = []string{"fuse"} // for shared directories
+	}
+	if content.Modules, content.LateModules, err = k.Modules(image.FileSystem, wishes...); err != nil && g.Kernel == "" {
+		return out, p, r.site.OtherKernel(err)
+	} else if err != nil {
+		return out, p, err
+	}
+	out.Kernel = k.Image
+	out.Initrd, err = content.Build(ctx)
+	return out, p, err
 }
 
 func (r *resolver) kernel(path string) (k *kernel.Kernel, err error) {

@@ -28,6 +28,8 @@ var saidOnce = []struct {
 		"nodeagent/tier/held.go":                         "renames within an open directory",
 		"nodeagent/basecache/basecache.go":               "renames a directory",
 		"cmd/internal/container/cache/cache.go":          "renames a directory",
+		"cmd/internal/container/cache/boot.go":           "renames a symbolic link",
+		"cmd/internal/container/cache/refill.go":         "moves the output of a conversion",
 		"cmd/internal/share/peer/names.go":               "carries out the rename of another guest",
 		"cmd/internal/setup/head.go":                     "renames a directory",
 		"cmd/internal/access/tree.go":                    "is the local end of a copy over SFTP",

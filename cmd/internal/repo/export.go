@@ -90,7 +90,7 @@ includes the base images that it carries.`,
 				if err == nil && !withBases {
 					o.noteLeftOut(man)
 				}
-				return err
+				return f.explainPurge(err, man)
 			})
 		},
 	}

@@ -8,6 +8,7 @@
 //	NAME/stop-signal    what the description lacks, because it must stay the same in all releases
 //	source-IDENTITY     a symbolic link to NAME
 //	KIND-SHA256         a kernel or a RAM disk
+//	boot-PAIR.KIND      a symbolic link to that; see Boot
 //	.lock-IDENTITY      lets one process convert, while the others wait
 //	.new-IDENTITY-…     becomes NAME by a rename
 //	.new-IDENTITY-kept  what has arrived from a registry, until the entry exists
@@ -19,14 +20,12 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -56,6 +55,8 @@ type Entry struct {
 	SHA256    string `json:"sha256"` // of its file system
 	Path      string `json:"-"`      // of its file system
 
+	// Identity is that of the image for which Get has returned the entry.
+	Identity string `json:"-"`
 	// StopSignal ends the program. It is spelled as in the image's configuration, and empty if that has none.
 	StopSignal string `json:"-"`
 	// SignalUnknown says why neither the cache nor the source could tell StopSignal.
@@ -64,44 +65,6 @@ type Entry struct {
 
 // Cache is the path of a user's private directory.
 type Cache string
-
-// Open returns the directory of this process's user in a shared one, and creates it if need be.
-func Open(shared string) (Cache, error) {
-	if err := CheckShared(shared); err != nil {
-		return "", err
-	}
-	dir := filepath.Join(shared, strconv.Itoa(os.Geteuid()))
-	switch err := os.Mkdir(dir, 0o700); {
-	case errors.Is(err, fs.ErrPermission):
-		return "", fault.WithHint(fault.Wrap(fault.Denied, err, ""), "give the cache the mode 1777, or make that directory")
-	case err != nil && !errors.Is(err, fs.ErrExist):
-		return "", err
-	}
-	var st unix.Stat_t
-	if err := unix.Lstat(dir, &st); err != nil {
-		return "", fmt.Errorf("look at %s: %w", dir, err)
-	}
-	if st.Mode&unix.S_IFMT != unix.S_IFDIR || int(st.Uid) != os.Geteuid() || st.Mode&0o077 != 0 {
-		return "", fault.New(fault.Denied, "%s must be a directory of yours with the mode 700", dir)
-	}
-	return Cache(dir), nil
-}
-
-// CheckShared refuses a shared directory that is missing, or in which others could replace this user's.
-func CheckShared(shared string) error {
-	var st unix.Stat_t
-	switch err := unix.Stat(shared, &st); {
-	case errors.Is(err, fs.ErrNotExist):
-		return fault.WithHint(fault.New(fault.NotFound, "the cache %s is missing", shared), "make it with the mode 1777")
-	case err != nil:
-		return fmt.Errorf("look at %s: %w", shared, err)
-	case st.Uid != 0 && int(st.Uid) != os.Geteuid():
-		return fault.New(fault.Denied, "the owner of %s could replace what is in it; it must be root's or yours", shared)
-	case st.Mode&0o022 != 0 && st.Mode&unix.S_ISVTX == 0:
-		return fault.New(fault.Denied, "other users could replace what is in %s; give it the mode 1777", shared)
-	}
-	return nil
-}
 
 func (c Cache) path(names ...string) string {
 	return filepath.Join(append([]string{string(c)}, names...)...)
@@ -115,39 +78,52 @@ func (c Cache) Get(ctx context.Context, image source.Image, p source.Progress, w
 		return e, err
 	}
 	release()
+	e.Identity = image.Identity()
 	if e.StopSignal, e.SignalUnknown = stopSignal(ctx, filepath.Dir(e.Path), image); e.SignalUnknown != nil {
 		return e, ctx.Err()
 	}
 	return e, nil
 }
 
-func (c Cache) get(ctx context.Context, image source.Image, p source.Progress, waits func()) (Entry, error) {
+func (c Cache) get(ctx context.Context, image source.Image, p source.Progress, waits func()) (e Entry, err error) {
 	identity := image.Identity()
 	if e, err := c.find(identity); !errors.Is(err, fs.ErrNotExist) {
 		c.sweep("", false)
 		return e, err
 	}
+	err = c.alone(ctx, identity, waits, func(prefix string) (err error) {
+		if e, err = c.find(identity); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		failure := c.convertIn(ctx, prefix, image, rootfs.Current, p, func(dir, name string, _ Entry) error {
+			if err := c.publish(dir, name); err != nil {
+				return err
+			}
+			return c.link(c.path(sourcePrefix+identity), name)
+		})
+		// Where locks are per node, the entry of another may be what has used up the quota.
+		if e, err = c.find(identity); failure != nil && (err != nil || fault.ClassOf(failure) != fault.NoSpace) {
+			return failure
+		}
+		return err
+	})
+	return e, err
+}
+
+// alone calls work while it holds the lock of an image. The name of a directory for that work must begin with prefix.
+func (c Cache) alone(ctx context.Context, identity string, waits func(), work func(prefix string) error) error {
 	lock, locked, err := c.lock(ctx, identity, waits)
 	if err != nil {
-		return Entry{}, err
+		return err
 	}
 	defer func() { _ = lock.Close() }() // it has no content
 	host, err := os.Hostname()
 	if err != nil {
-		return Entry{}, err
+		return err
 	}
 	own := newPrefix + identity + "-" + host + "+"
 	c.sweep(own, locked) // reading the directory also makes NFS forget that a name was missing
-	if e, err := c.find(identity); !errors.Is(err, fs.ErrNotExist) {
-		return e, err
-	}
-	failure := c.add(ctx, own, image, p)
-	e, err := c.find(identity)
-	// Where locks are per node, the entry of another may be what has used up the quota.
-	if failure != nil && (err != nil || fault.ClassOf(failure) != fault.NoSpace) {
-		return Entry{}, failure
-	}
-	return e, err
+	return work(own)
 }
 
 // find returns fs.ErrNotExist if a part of the entry is missing, as after the purge of a scratch file system.
@@ -160,10 +136,10 @@ func (c Cache) find(identity string) (e Entry, err error) {
 	if err != nil {
 		return e, err
 	}
-	if nameOf(description) != name || json.Unmarshal(description, &e) != nil {
+	e, is := Described(c.path(name, rootFile), description)
+	if !is {
 		return e, c.damaged(name)
 	}
-	e.Path = c.path(name, rootFile)
 	info, err := os.Stat(e.Path)
 	if err == nil && info.Size() != e.SizeBytes {
 		err = c.damaged(name)
@@ -210,37 +186,46 @@ func (c Cache) sweep(own string, locked bool) {
 	}
 }
 
-// add converts an image in a new directory, whose name begins with prefix.
-func (c Cache) add(ctx context.Context, prefix string, image source.Image, p source.Progress) (err error) {
+// convertIn converts an image in a new directory, whose name begins with prefix. It removes what keep leaves of that.
+func (c Cache) convertIn(ctx context.Context, prefix string, image source.Image, edition rootfs.Edition,
+	p source.Progress, keep func(dir, name string, e Entry) error) (err error) {
 	dir, err := os.MkdirTemp(string(c), prefix)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	entry, link := filepath.Join(dir, "entry"), filepath.Join(dir, "link")
-	if err := os.Mkdir(entry, 0o700); err != nil {
-		return err
-	}
-	name, err := convert(ctx, entry, image, p)
+	e, err := convert(ctx, dir, image, edition, p)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(os.Symlink(name, link), c.publish(entry, name)); err != nil {
+	description, err := e.Description()
+	if err == nil {
+		err = atomicfile.Write(filepath.Join(dir, descriptionFile), description, atomicfile.Options{Mode: 0o400, Sync: true})
+	}
+	if err := errors.Join(err, atomicfile.SyncDir(dir)); err != nil {
 		return err
 	}
-	if err := os.Rename(link, c.path(sourcePrefix+image.Identity())); err != nil {
-		return err
-	}
-	return atomicfile.SyncDir(string(c))
+	return keep(dir, nameOf(description), e)
 }
 
 // publish makes a directory the entry with a name. Of one that exists, it only adds the missing files, because guests
 // may be using the others.
 func (c Cache) publish(dir, name string) error {
-	if err := os.Rename(dir, c.path(name)); !errors.Is(err, fs.ErrExist) {
-		return err
+	for _, path := range []string{c.path(name), c.path(name, rootFile), c.path(name, descriptionFile)} {
+		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+			if _, err := os.Readlink(path); err == nil { // a site has moved it to a tier that was purged
+				_ = os.Remove(path) // or the next step fails
+			}
+		}
+	}
+	err := os.Rename(dir, c.path(name))
+	if !errors.Is(err, fs.ErrExist) {
+		return cmp.Or(err, atomicfile.SyncDir(string(c)))
 	}
 	for _, file := range []string{rootFile, descriptionFile} {
+		if _, err := os.Stat(c.path(name, file)); err == nil {
+			continue
+		}
 		if err := os.Link(filepath.Join(dir, file), c.path(name, file)); err != nil && !errors.Is(err, fs.ErrExist) {
 			return err
 		}
@@ -248,30 +233,24 @@ func (c Cache) publish(dir, name string) error {
 	return atomicfile.SyncDir(c.path(name))
 }
 
-// convert writes the files of an entry to a directory, makes them durable, and returns its name.
-func convert(ctx context.Context, dir string, image source.Image, p source.Progress) (name string, err error) {
+// convert writes the file system of an entry to a directory, and makes its content durable.
+func convert(ctx context.Context, dir string, image source.Image, edition rootfs.Edition,
+	p source.Progress) (e Entry, err error) {
 	root, err := os.OpenFile(filepath.Join(dir, rootFile), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o400)
 	if err != nil {
-		return "", err
+		return e, err
 	}
 	defer func() { err = errors.Join(err, root.Close()) }()
 	scratch, err := os.CreateTemp(dir, "scratch")
 	if err != nil {
-		return "", err
+		return e, err
 	}
-	var e Entry
-	e.Root, err = image.Write(ctx, rootfs.Target{Image: root, Scratch: scratch}, p)
+	e.Root, err = image.Write(ctx, rootfs.Target{Image: root, Scratch: scratch, Edition: edition}, p)
 	if err := errors.Join(err, scratch.Close(), os.Remove(scratch.Name())); err != nil {
-		return "", err
+		return e, err
 	}
-	if err := errors.Join(e.measure(ctx, root, p), root.Sync()); err != nil {
-		return "", err
-	}
-	description, err := json.Marshal(e)
-	if err == nil {
-		err = atomicfile.Write(filepath.Join(dir, descriptionFile), description, atomicfile.Options{Mode: 0o400, Sync: true})
-	}
-	return nameOf(description), errors.Join(err, atomicfile.SyncDir(dir))
+	err = errors.Join(e.measure(ctx, root, p), root.Sync())
+	return e, err
 }
 
 // measure sets the size and the digest of the file system.

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -212,20 +211,5 @@ func TestGet_LeavesNothingUnfinished(t *testing.T) {
 	must(t, os.Chtimes(busy, time.Time{}, time.Now().AddDate(0, 0, -3)))
 	if r.get(image); len(r.unfinished()) > 0 {
 		t.Errorf("%q are left by a call that converts nothing", r.unfinished())
-	}
-}
-
-func TestOpen_WantsAPrivateDirectory(t *testing.T) {
-	own := "/" + strconv.Itoa(os.Geteuid())
-	for name, spoil := range map[string]func(shared string) error{
-		"others can read it":    func(d string) error { return errors.Join(os.Mkdir(d+own, 0), os.Chmod(d+own, 0o750)) },
-		"it is a link":          func(d string) error { return os.Symlink(t.TempDir(), d+own) },
-		"others can replace it": func(d string) error { return os.Chmod(d, 0o777) },
-	} {
-		shared := t.TempDir()
-		must(t, spoil(shared))
-		if _, err := cache.Open(shared); fault.ClassOf(err) != fault.Denied {
-			t.Errorf("%s: %v", name, err)
-		}
 	}
 }

@@ -1,0 +1,192 @@
+package cache
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+)
+
+const (
+	elsewhere = "name another cache with FERMATA_CONTAINER_CACHE"
+
+	// maxLinks is the number of symbolic links that Linux follows in one path (path_resolution(7)).
+	maxLinks = 40
+)
+
+// Open returns the directory of this process's user in a shared one, and creates it if need be.
+func Open(shared string) (Cache, error) {
+	if err := checkShared(shared); err != nil {
+		return "", err
+	}
+	dir := ownIn(shared)
+	err := checkPrivate(dir, os.Geteuid())
+	if errors.Is(err, fs.ErrNotExist) { // otherwise root may have made it where nobody else can
+		if err = os.Mkdir(dir, 0o700); err == nil || errors.Is(err, fs.ErrExist) {
+			err = checkPrivate(dir, os.Geteuid())
+		} else if errors.Is(err, fs.ErrPermission) {
+			err = cannotMake(dir)
+		}
+	}
+	if err != nil {
+		return "", err
+	}
+	return Cache(dir), nil
+}
+
+// Holding opens the cache that has, or has had, the file system at a path. It also makes the shared directory again.
+func Holding(path string) (Cache, error) {
+	dir := filepath.Dir(filepath.Dir(path))
+	shared := filepath.Dir(dir)
+	if uid, _ := strconv.Atoi(filepath.Base(dir)); uid != os.Geteuid() {
+		return "", fault.WithHint(fault.New(fault.Denied, "the cache %s is that of %s", text.Shown(dir), userOf(uid)),
+			"run the command as that user")
+	}
+	if err := remake(shared); err != nil {
+		return "", err
+	}
+	return Open(shared)
+}
+
+// remake makes a missing directory only below one of this user's, because that of a site has to be root's. Root makes no
+// more than one, because a file system that is not mounted lacks all.
+func remake(dir string) error {
+	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	parent, mode := filepath.Dir(dir), 0o777|fs.ModeSticky
+	if os.Geteuid() != 0 {
+		if err := remake(parent); err != nil {
+			return err
+		}
+		mode = 0o755
+	}
+	var st unix.Stat_t
+	if unix.Stat(parent, &st) != nil || int(st.Uid) != os.Geteuid() {
+		return nil // Open says what to do
+	}
+	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return os.Chmod(dir, mode)
+}
+
+// Check says why Open would fail, and changes nothing. It tells root that about all users.
+func Check(shared string) error {
+	if err := checkShared(shared); err != nil {
+		return err
+	}
+	err := checkPrivate(ownIn(shared), os.Geteuid())
+	if errors.Is(err, fs.ErrNotExist) {
+		if err = nil; os.Geteuid() != 0 && unix.Access(shared, unix.W_OK) != nil { // jobs do without a root that is squashed
+			err = cannotMake(ownIn(shared))
+		}
+	}
+	if err != nil || os.Geteuid() != 0 {
+		return err
+	}
+	entries, _ := os.ReadDir(shared) // such a root may be unable to
+	for _, e := range entries {
+		if uid, err := strconv.Atoi(e.Name()); err == nil && strconv.Itoa(uid) == e.Name() {
+			if err := checkPrivate(filepath.Join(shared, e.Name()), uid); fault.ClassOf(err) == fault.Denied {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func ownIn(shared string) string { return filepath.Join(shared, strconv.Itoa(os.Geteuid())) }
+
+func cannotMake(dir string) error {
+	return fault.WithHint(fault.New(fault.Denied, "you may not make %s", text.Shown(dir)),
+		"root can give the cache the mode 1777, or run "+makeCommand(dir, os.Geteuid())+"; or "+elsewhere)
+}
+
+func makeCommand(dir string, uid int) string {
+	return text.Shown(text.Command("install", "-d", "-m", "700", "-o", strconv.Itoa(uid), dir))
+}
+
+// checkPrivate refuses what is in the place of a user's directory, unless only that user can use it.
+func checkPrivate(dir string, uid int) error {
+	var st unix.Stat_t
+	switch err := unix.Lstat(dir, &st); {
+	case err != nil:
+		return fmt.Errorf("look at %s: %w", text.Shown(dir), err)
+	case int(st.Uid) != uid:
+		return fault.WithHint(fault.New(fault.Denied, "%s is the place for the cache of %s, but belongs to %s",
+			text.Shown(dir), userOf(uid), userOf(int(st.Uid))),
+			"root can move it away, and run "+makeCommand(dir, uid)+"; until then, "+elsewhere)
+	case st.Mode&unix.S_IFMT != unix.S_IFDIR:
+		return fault.WithHint(fault.New(fault.Denied, "%s is no directory", text.Shown(dir)), "remove it, or "+elsewhere)
+	case st.Mode&0o077 != 0:
+		return fault.WithHint(fault.New(fault.Denied, "%s is open to other users", text.Shown(dir)), "give it the mode 700")
+	}
+	return nil
+}
+
+func userOf(uid int) string {
+	if u, err := user.LookupId(strconv.Itoa(uid)); err == nil {
+		return fmt.Sprintf("user %s (%d)", text.Shown(u.Username), uid)
+	}
+	return fmt.Sprintf("user %d", uid)
+}
+
+// checkShared refuses a shared directory that is missing, or that others could replace or change. It walks the path as
+// the kernel does, because whoever can replace a directory or a link on the way decides where it ends.
+func checkShared(shared string) error {
+	var top unix.Stat_t
+	if err := unix.Stat("/", &top); err != nil {
+		return fmt.Errorf("look at /: %w", err)
+	}
+	at, links := "/", 0
+	for rest := shared; rest != ""; {
+		var name string
+		name, rest, _ = strings.Cut(rest, "/")
+		next := filepath.Join(at, name) // at has no links, so .. is its parent
+		var st unix.Stat_t
+		switch err := unix.Lstat(next, &st); {
+		case errors.Is(err, fs.ErrNotExist):
+			return fault.WithHint(fault.New(fault.NotFound, "the cache %s is missing", text.Shown(shared)),
+				"make it with the mode 1777")
+		case err != nil:
+			return fmt.Errorf("look at %s: %w", text.Shown(next), err)
+		case st.Uid != 0 && st.Uid != top.Uid && int(st.Uid) != os.Geteuid(): // a user namespace may not map root
+			return fault.WithHint(fault.New(fault.Denied, "%s owns %s, and could replace the cache %s",
+				userOf(int(st.Uid)), text.Shown(next), text.Shown(shared)), "it must be root's or yours; or "+elsewhere)
+		case st.Mode&unix.S_IFMT == unix.S_IFLNK:
+			target, err := os.Readlink(next)
+			if links++; err != nil || links > maxLinks {
+				return fault.New(fault.Invalid, "the link %s cannot be followed", text.Shown(next))
+			}
+			if rest = target + "/" + rest; filepath.IsAbs(target) {
+				at = "/"
+			}
+		case st.Mode&unix.S_ISVTX == 0 && (st.Mode&0o002 != 0 || st.Mode&0o020 != 0 && !groupIsPrivate(next, st)):
+			return fault.WithHint(fault.New(fault.Denied, "other users can write to %s, and could replace the cache %s",
+				text.Shown(next), text.Shown(shared)), "prevent that with chmod +t or chmod go-w; or "+elsewhere)
+		default:
+			at = next
+		}
+	}
+	return nil
+}
+
+// groupIsPrivate reports whether only this user is meant by the group of a directory. Many distributions give each user
+// a group of the same name, and the umask 002. With an ACL, the group's bits stand for others, too (acl(5)).
+func groupIsPrivate(dir string, st unix.Stat_t) bool {
+	gid := strconv.Itoa(int(st.Gid))
+	u, userErr := user.LookupId(strconv.Itoa(os.Geteuid()))
+	g, groupErr := user.LookupGroupId(gid)
+	_, noACL := unix.Getxattr(dir, "system.posix_acl_access", nil)
+	return os.Geteuid() != 0 && userErr == nil && groupErr == nil && u.Gid == gid && g.Name == u.Username && noACL != nil
+}

@@ -1,0 +1,115 @@
+package repo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"fermata/cmd/internal/verb"
+	"fermata/coordinator/spec"
+	"fermata/coordinator/store"
+	"fermata/imageio/basefile"
+	"fermata/imageio/manifest"
+	"fermata/imageio/repository"
+	"fermata/internal/provenance"
+	"fermata/protocol/fault"
+)
+
+// maxBootBytes bounds a kernel or a RAM disk that is read into memory.
+const maxBootBytes = 1 << 30
+
+// Saved reads from checkpoints what the cache of containers has lost.
+type Saved struct {
+	o     *operator
+	flags repositoryFlags
+}
+
+// NewSaved opens nothing yet.
+func NewSaved(o *verb.Operator) *Saved { return &Saved{o: &operator{o}} }
+
+// AddFlags adds those that say where the repository and its key are.
+func (s *Saved) AddFlags(c *cobra.Command) {
+	s.flags.add(c)
+	c.Flags().Lookup("compression").Hidden = true // nothing is written
+}
+
+// Named reports whether a flag names the repository.
+func (s *Saved) Named() bool { return s.flags.dir != "" }
+
+func (s *Saved) open(ctx context.Context, id verb.Checkpoint) (*repository.Repository, *manifest.Manifest, error) {
+	r, err := s.flags.open(ctx, s.o)
+	if err != nil {
+		return nil, nil, err
+	}
+	m, err := r.Manifest(ctx, id.Cluster, id.Epoch)
+	return r, m, err
+}
+
+// Spec returns the specification in a checkpoint.
+func (s *Saved) Spec(ctx context.Context, id verb.Checkpoint) ([]byte, error) {
+	_, m, err := s.open(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	return m.Spec, nil
+}
+
+// BootFiles returns those of a guest in a checkpoint.
+func (s *Saved) BootFiles(ctx context.Context, id verb.Checkpoint, guest string) (kernel, initrd []byte, err error) {
+	r, m, err := s.open(ctx, id)
+	if err != nil {
+		return nil, nil, err
+	}
+	i := slices.IndexFunc(m.Guests, func(g manifest.Guest) bool { return g.Name == guest })
+	if i < 0 {
+		return nil, nil, fault.New(fault.NotFound, "%s has no guest %s", id, guest)
+	}
+	reader, err := r.NewReader(ctx, m.Packs)
+	if err != nil {
+		return nil, nil, err
+	}
+	read := func(name string) ([]byte, error) {
+		o, has := m.Guests[i].Object(manifest.KindBootFile, name)
+		if !has {
+			return nil, fault.New(fault.NotFound, "%s has no %s of guest %s", id, name, guest)
+		}
+		return reader.ReadBytes(ctx, o.Ref(), maxBootBytes)
+	}
+	if kernel, err = read("kernel"); err == nil {
+		initrd, err = read("initrd")
+	}
+	return kernel, initrd, err
+}
+
+// explainPurge names the remedy if a checkpoint could not be read because of the image of a container.
+func (f *repositoryFlags) explainPurge(err error, m *manifest.Manifest) error {
+	s, unread := spec.Stored(m.Cluster, m.Spec)
+	if !errors.Is(err, basefile.ErrUnusable) || unread != nil {
+		return err
+	}
+	args := []string{verb.Checkpoint{Cluster: m.Cluster, Epoch: m.Epoch}.String()}
+	if f.dir != "" {
+		args = append(args, "--repository", f.dir)
+	}
+	for _, g := range s.Guests {
+		if len(g.Disks) == 0 || g.CloudInit == nil {
+			continue
+		}
+		image := g.Disks[0].Path
+		if !provenance.IsCached(image) || !strings.Contains(err.Error(), image) {
+			continue
+		}
+		if _, absent := os.Stat(image); errors.Is(absent, fs.ErrNotExist) { // err has only the words for that
+			err = fmt.Errorf("%w: %w", err, fs.ErrNotExist)
+		}
+		guest := provenance.Guest{Image: image, UserData: g.CloudInit.UserData, InJob: store.IsJobCluster(m.Cluster)}
+		return guest.Explain(err, args...)
+	}
+	return err
+}
