@@ -1,6 +1,8 @@
 package deploy
 
 import (
+	"sync"
+
 	"fermata/imageio/manifest"
 	"fermata/imageio/tree"
 )
@@ -11,7 +13,7 @@ const fewPacks = 1024
 
 // SharePacks tells each part those packs of a checkpoint that hold its Images.
 func SharePacks(parts []Part, m *manifest.Manifest) {
-	list := tree.ListOf(m.Packs)
+	list := sync.OnceValue(func() tree.PackList { return tree.ListOf(m.Packs) })
 	for i := range parts {
 		p := &parts[i]
 		if p.Packs, p.MorePacksIn = m.Packs, ""; len(m.Packs) <= fewPacks || !p.Node.FindsPacks {
@@ -23,6 +25,6 @@ func SharePacks(parts []Part, m *manifest.Manifest) {
 				guides = append(guides, o.GetGuide())
 			}
 		}
-		p.Packs, p.MorePacksIn = list.Holding(guides), m.Round().String()
+		p.Packs, p.MorePacksIn = list().Holding(guides), m.Round().String()
 	}
 }

@@ -17,7 +17,7 @@ import (
 //
 // On error: IsFull reports true if there is still no room.
 func (c *Catalog) Bury(ctx context.Context, e manifest.Round) error {
-	err := c.withReserve(func() error { return c.bury(ctx, e) })
+	err := c.UsingReserve(func() error { return c.bury(ctx, e) })
 	if !IsFull(err) {
 		return err
 	}

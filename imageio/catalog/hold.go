@@ -29,7 +29,7 @@ func (c *Catalog) Hold(_ context.Context, m *manifest.Manifest, epoch uint64) er
 // HoldFor is like Hold, for an incarnation of any cluster. m may be the manifest of a base image.
 func (c *Catalog) HoldFor(m *manifest.Manifest, e manifest.Round) error {
 	checkpoint := m.Round()
-	if err := c.withReserve(func() error { return c.Claim(e, holderName, m.Packs) }); err != nil {
+	if err := c.UsingReserve(func() error { return c.Claim(e, holderName, m.Packs) }); err != nil {
 		return fmt.Errorf("hold %s: %w", checkpoint.Title(), err)
 	}
 	// Look at the outcome only after the claim is durable. A sweep that misses the claim

@@ -213,7 +213,7 @@ func (c *Catalog) RecordDamage(ctx context.Context, e manifest.Round, found []Da
 	if before != nil && before.More == now.More && slices.EqualFunc(before.Damage, now.Damage, sameDamage) {
 		return nil // a nightly check does not write the same record again
 	}
-	return c.withReserve(func() error { return c.writeDamage(e, now) })
+	return c.UsingReserve(func() error { return c.writeDamage(e, now) })
 }
 
 func sameDamage(a, b Damage) bool {

@@ -138,7 +138,7 @@ func (c *Catalog) orAbortBare(e manifest.Round, err error) error {
 	if !IsFull(err) || errors.Is(err, durable.ErrMaybeRecorded) { // a bare tombstone is linked, too
 		return err
 	}
-	bareErr := c.withReserve(func() error { return c.abortBare(e) })
+	bareErr := c.UsingReserve(func() error { return c.abortBare(e) })
 	switch {
 	case bareErr == nil:
 		return nil
@@ -167,7 +167,7 @@ func (c *Catalog) abort(ctx context.Context, e manifest.Round, reason string) er
 // file system, it uses the reserve. If not even a bare tombstone has room, it removes the round's
 // unfinished packs, on which nothing relies, and tries again.
 func (c *Catalog) GiveUp(ctx context.Context, e manifest.Round, reason string) error {
-	err := c.orAbortBare(e, c.withReserve(func() error { return c.abort(ctx, e, reason) }))
+	err := c.orAbortBare(e, c.UsingReserve(func() error { return c.abort(ctx, e, reason) }))
 	if IsFull(err) && c.removeUnfinished(ctx, e) {
 		return c.Abort(ctx, e.Cluster, e.Epoch, reason)
 	}

@@ -41,17 +41,15 @@ func (c *Catalog) KeepReserve(context.Context) error {
 	return nil
 }
 
-// withReserve calls write. If the file system is full, it removes the reserve and tries again.
-func (c *Catalog) withReserve(write func() error) error {
+// UsingReserve calls a write without which no space can be freed. If the file system is full, it removes the reserve
+// and tries again.
+func (c *Catalog) UsingReserve(write func() error) error {
 	err := write()
 	if IsFull(err) && c.files.FS.Remove(c.reservePath()) == nil && c.files.FS.SyncDir(c.files.Path) == nil {
 		return write()
 	}
 	return err
 }
-
-// UsingReserve is withReserve for a write without which no space can be freed.
-func (c *Catalog) UsingReserve(write func() error) error { return c.withReserve(write) }
 
 // IsFull reports whether err says that the file system is full or the disk quota used up.
 func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }

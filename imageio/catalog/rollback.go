@@ -46,7 +46,7 @@ func (c *Catalog) NoteRestart(from manifest.Round, epoch uint64) error {
 		return nil
 	}
 	dir := c.clusterDir(from.Cluster)
-	if err = c.withReserve(func() error { return c.touch(filepath.Join(dir, r.name())) }); err == nil {
+	if err = c.UsingReserve(func() error { return c.touch(filepath.Join(dir, r.name())) }); err == nil {
 		err = c.files.FS.SyncDir(dir)
 	}
 	if err != nil {
