@@ -15,6 +15,7 @@ import (
 
 	"fermata/experiments/internal/containers"
 	"fermata/experiments/labrun"
+	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/mustrun"
 )
@@ -56,13 +57,15 @@ func (r *rig) tree(files map[string]string) string {
 func (r *rig) writeImage(data string) string {
 	r.Helper()
 	path := filepath.Join(r.Dir, "image")
-	r.check(containers.Write(r.Context(), path, v1.Config{
-		Entrypoint: []string{"./sleep"}, Cmd: []string{"4711"}, Env: []string{"ORIGIN=image", "KEPT=image"},
-		User: "app", WorkingDir: "/app",
-	}, r.tree(map[string]string{
+	base := r.tree(map[string]string{
 		"app/sleep": "busybox", "usr/bin/sort": "#!/bin/sh\necho own sort", "app/inputs/old": "",
 		"etc/passwd": "app:x:1234:99::/nonexistent:/bin/false\n", "etc/group": "more:x:7:app\n",
-	}), r.tree(map[string]string{"app/data": data})))
+	})
+	r.check(errors.Join(os.Symlink("/app/sleep", base+"/usr/bin/busybox"), os.Symlink("busybox", base+"/usr/bin/halt")))
+	r.check(containers.Write(r.Context(), path, v1.Config{
+		Entrypoint: []string{"./sleep"}, Cmd: []string{"4711"}, Env: []string{"ORIGIN=image", "KEPT=image"},
+		User: "app", WorkingDir: "/app", StopSignal: "SIGALRM",
+	}, base, r.tree(map[string]string{"app/data": data})))
 	return path
 }
 
@@ -123,14 +126,17 @@ func TestContainer_IsAnOrdinaryGuest(t *testing.T) {
 		r.must(nil, "restart", r.cluster, "--step-clock")
 		r.wantOf(g1, "cat data; [ ! -e /tmp/later -a $(date +%Y) -gt 2001 ] && "+runs, 0, `^old\./sleep 4711`)
 		r.must(nil, "reboot", "trial/g2")
+		r.awaitOnConsole("g2", "fermata-init: ./sleep has ended with status 142 (alarm clock)")
 		r.wantOf("trial/g2", "cat data /tmp/local /boots", 0, `^oldcopied0\n0\n$`)
 	})
 	r.part("the program's end", func(r *rig) {
 		_ = r.Command(r.Context(), r.Output(), nil, "exec", "root@"+g1, "--", "kill -USR1 1") // the guest may end first
 		r.awaitOnConsole("g1", "fermata-init: ./sleep has ended with status 138 (user defined signal 1)")
-		r.until("the guest has failed", func() bool {
+		_ = r.Command(r.Context(), r.Output(), nil, "exec", "root@trial/g2", "--", "/usr/bin/halt") // likewise
+		r.until("one guest has failed, and the other is off", func() bool {
 			c, err := r.Cluster(r.Context(), r.cluster)
-			return err == nil && strings.Contains(c.GetGuests()[0].GetReason(), "panicked")
+			return err == nil && strings.Contains(c.GetGuests()[0].GetReason(), "panicked") &&
+				c.GetGuests()[1].GetEnding() == api.GuestEnding_GUEST_ENDING_POWERED_OFF
 		})
 		r.refused(fault.Aborted, []string{"guest g1 has ended", "run /missing: no such file"},
 			"up", "other", "--container", image, "--memory", "128MiB", "--accel", "tcg", "--", "/missing")

@@ -145,7 +145,7 @@ func TestContainer_JobEndsWithItsEntryPoint(t *testing.T) {
 	if left, err := os.ReadDir(j.home); len(left) > 0 || err != nil { // it would decide the size of the next job
 		t.Errorf("the job has left %v, %v", left, err)
 	}
-	build("/sh", "-c", "cat; echo failing; exit 3")
+	build("/sh", "-c", "cat; [ -t 1 -o -t 2 ] || echo failing >/dev/stderr; exit 3")
 	j.want(3, "^failing$", args...)
 	// Without a checkpoint, the earlier image must not run in place of one that is missing.
 	j.check(os.RemoveAll(image))

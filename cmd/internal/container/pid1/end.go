@@ -52,6 +52,8 @@ func (g *guest) stopProgram(p *process.Process) {
 	_ = unix.Kill(p.PID, unix.Signal(g.StopSignal)) // it may just have ended
 	select {
 	case <-p.Done():
+		g.relay.flush()
+		say("%s %s", g.Command[0], p.Wait())
 	case <-time.After(g.StopTimeout):
 		_ = unix.Kill(p.PID, unix.SIGKILL)
 		g.relay.flush()
