@@ -57,7 +57,8 @@ func TestDecompressor_NamesItsLimit(t *testing.T) {
 	defer z.close()
 	plain, err := z.open(bytes.NewReader(withWindow(32, nil)))
 	must(t, err)
-	if _, err = io.ReadAll(plain); fault.ClassOf(err) == fault.Internal || !strings.Contains(fmt.Sprint(err), "zstd window") {
+	_, err = io.ReadAll(plain)
+	if fault.ClassOf(err) == fault.Internal || !strings.Contains(fmt.Sprint(err), "zstd window") {
 		t.Error(err)
 	}
 }

@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"log"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httputil"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -27,8 +29,8 @@ import (
 
 func unchanged(_ *http.Request, _ http.Header, data []byte) []byte { return data }
 
-// oddRegistry has an image of two layers, and lets a test answer for the second. Real registries are in the tests of the
-// command.
+// oddRegistry has an image of two layers, and lets a test answer for the second. The tests of the command have a real
+// registry.
 type oddRegistry struct {
 	name     string
 	layers   []v1.Descriptor
@@ -108,8 +110,8 @@ func TestDownload_GoesOnWithEachKindOfServer(t *testing.T) {
 		request = *http.Request
 	)
 	for kind, later := range map[string]func(n int, w answer, r request, layer []byte){
-		"cuts more often than we pause": func(_ int, w answer, r request, layer []byte) { whole(&cutAfter{w, 9000}, r, layer) },
-		"ignores ranges":                func(_ int, w answer, _ request, layer []byte) { _, _ = w.Write(layer) },
+		"cuts very often": func(_ int, w answer, r request, layer []byte) { whole(&cutAfter{w, 9000}, r, layer) },
+		"ignores ranges":  func(_ int, w answer, _ request, layer []byte) { _, _ = w.Write(layer) },
 		"refuses ranges": func(_ int, w answer, r request, layer []byte) {
 			if r.Header.Get("Range") != "" {
 				w.WriteHeader(http.StatusNotImplemented)
@@ -205,14 +207,17 @@ func TestDownload_KeepsNoDamagedLayer(t *testing.T) {
 	})
 	dir := t.TempDir()
 	err := o.pull(t, dir)
-	if _, missing := os.Stat(filepath.Join(dir, o.layers[1].Digest.Hex)); fault.ClassOf(err) != fault.Corrupt || missing == nil {
+	_, missing := os.Stat(filepath.Join(dir, o.layers[1].Digest.Hex))
+	if fault.ClassOf(err) != fault.Corrupt || missing == nil {
 		t.Errorf("%v; its file: %v", err, missing)
 	}
 }
 
 // Locks may be for each node, and then whoever ends first removes the directory under the others.
 func TestDownload_SharesWhatIsKeptWithoutLocks(t *testing.T) {
-	o := newOddRegistry(t, func(w http.ResponseWriter, r *http.Request, layer []byte) { whole(&cutAfter{w, 30_000}, r, layer) })
+	o := newOddRegistry(t, func(w http.ResponseWriter, r *http.Request, layer []byte) {
+		whole(&cutAfter{w, 30_000}, r, layer)
+	})
 	dir := filepath.Join(t.TempDir(), "layers")
 	var commands sync.WaitGroup
 	for range 6 {
@@ -265,6 +270,31 @@ func TestDownload_TakesNoCredentialsToAnotherServer(t *testing.T) {
 	if err := o.pull(t, ""); err != nil || seen.Load() != nil {
 		t.Errorf("the store has seen %v; %v", seen.Load(), err)
 	}
+}
+
+func TestDownload_RenewsATokenThatExpiresBetweenTwoRanges(t *testing.T) {
+	o := newOddRegistry(t, func(w http.ResponseWriter, r *http.Request, layer []byte) {
+		whole(&cutAfter{w, 100_000}, r, layer)
+	})
+	address, _, _ := strings.Cut(strings.TrimPrefix(o.name, "docker://"), "/")
+	behind := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address})
+	behind.ErrorLog, behind.FlushInterval = log.New(io.Discard, "", 0), -1
+	var token atomic.Int32 // each serves one request
+	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch user, _, _ := r.BasicAuth(); {
+		case r.URL.Path == "/token" && user == "alice":
+			_, _ = fmt.Fprintf(w, `{"token": "%d"}`, token.Load())
+		case r.Header.Get("Authorization") == fmt.Sprint("Bearer ", token.Load()):
+			token.Add(1)
+			behind.ServeHTTP(w, r)
+		default:
+			w.Header().Set("WWW-Authenticate", `Bearer realm="http://`+r.Host+`/token"`)
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}))
+	defer front.Close()
+	o.name = strings.Replace(o.name, address, front.Listener.Addr().String(), 1)
+	must(t, o.pull(t, ""))
 }
 
 // This sends nothing.

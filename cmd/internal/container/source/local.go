@@ -128,7 +128,9 @@ func (a archive) find(name string) (blob, error) {
 }
 
 func sectionBlob(of io.ReaderAt, offset, size int64) blob {
-	return blob{size: size, open: func() (io.ReadCloser, error) { return section{io.NewSectionReader(of, offset, size)}, nil }}
+	return blob{size: size, open: func() (io.ReadCloser, error) {
+		return section{io.NewSectionReader(of, offset, size)}, nil
+	}}
 }
 
 // section is a part of a file that stays open.

@@ -67,7 +67,7 @@ func (i *pinned) Write(ctx context.Context, to rootfs.Target, p Progress) (Root,
 		switch class := fault.ClassOf(err); {
 		case err == nil || ctx.Err() != nil || class == fault.Denied || class == fault.NotFound:
 			return root, err
-		case class == fault.Unavailable && k.used:
+		case class == fault.Unavailable && k.used && k.dir != "":
 			return root, fault.WithHint(err, "run the command again, and it goes on where it has stopped")
 		case class == fault.Unavailable:
 			return root, err

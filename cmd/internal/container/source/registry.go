@@ -41,6 +41,7 @@ type registry struct {
 	credentials authn.Authenticator // nil until they are needed
 	session     *session            // with these
 	answered    bool                // a request has succeeded
+	refused     bool                // these are not the first credentials
 }
 
 // session has agreed with a registry on how to authenticate. It renews its token.
@@ -82,7 +83,9 @@ func (r *registry) ask(ctx context.Context, request func(*session) error) error 
 				return fault.WithHint(fault.New(fault.Denied, "%s (%s)", said(err), r.logins),
 					"check the name, and log in with apptainer registry login, docker login or podman login")
 			}
-			r.credentials, r.session = next, nil
+			r.credentials, r.session, r.refused = next, nil, true
+		case status == http.StatusNotFound && r.refused: // some registries hide a private image from strangers
+			return fault.New(fault.NotFound, "%s (%s)", said(err), r.logins)
 		case status == http.StatusNotFound:
 			return fault.New(fault.NotFound, "%s", said(err))
 		case !r.mayPass(err) || failures == len(r.pauses) || !r.answered && failures == firstPauses:

@@ -15,8 +15,8 @@ type saved struct {
 	RepoTags, Layers []string
 }
 
-// openSaved prefers this list, which has the tags, to the index that newer versions of Docker add. But containerd, which
-// writes both for them, puts only one platform of each image into the list.
+// openSaved prefers this list, which has the tags, to the index that newer versions of Docker add. But containerd,
+// which writes both for them, puts only one platform of each image into the list.
 func openSaved(f files, list []byte, tag string) (Image, error) {
 	all, err := decode[[]saved](list)
 	if err != nil {

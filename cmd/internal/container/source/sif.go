@@ -106,7 +106,8 @@ func wantSquashfs(partition *io.SectionReader) error {
 	if _, err := partition.ReadAt(super, 0); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	if !bytes.HasPrefix(super, []byte(squashfs.Magic)) || binary.LittleEndian.Uint64(super[40:]) > uint64(partition.Size()) {
+	used := binary.LittleEndian.Uint64(super[40:])
+	if !bytes.HasPrefix(super, []byte(squashfs.Magic)) || used > uint64(partition.Size()) {
 		return fault.New(fault.Corrupt, "its file system is damaged")
 	}
 	return nil

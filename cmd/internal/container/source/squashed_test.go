@@ -111,11 +111,13 @@ func TestOpen_TakesTheProcessOfEnroot(t *testing.T) {
 	if _, _, err := write(t, opened); fault.ClassOf(err) != fault.Busy {
 		t.Errorf("one that was written meanwhile: %v", err)
 	}
-	if _, _, quick, err := convert(t, fileWith(t, image[:200])); !strings.Contains(fmt.Sprint(err), "truncated") || !quick {
+	_, _, quick, err := convert(t, fileWith(t, image[:200]))
+	if !strings.Contains(fmt.Sprint(err), "truncated") || !quick {
 		t.Errorf("a truncated one: %v", err)
 	}
 	foreign := imagetest.Layer("bin/ bin/sh->dash bin/dash=\x7fELF\x02\x01" + strings.Repeat("\x00", 12) + "\xb7\x00")
-	if _, _, _, err := convert(t, fileWith(t, imagetest.Squashfs(t, foreign))); !strings.Contains(fmt.Sprint(err), "aarch64") {
+	_, _, _, err = convert(t, fileWith(t, imagetest.Squashfs(t, foreign)))
+	if !strings.Contains(fmt.Sprint(err), "aarch64") {
 		t.Errorf("one for Arm: %v", err)
 	}
 }

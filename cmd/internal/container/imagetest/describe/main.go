@@ -69,9 +69,12 @@ func dots(dir string) (right []byte, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	buffer := make([]byte, 1<<20)
-	n, err := unix.Getdents(int(f.Fd()), buffer)
-	for rest := buffer[:max(n, 0)]; len(rest) > 0; rest = rest[binary.NativeEndian.Uint16(rest[16:]):] { // getdents(2)
+	var all []byte
+	for buffer, n := make([]byte, 1<<16), 1; n > 0 && err == nil; { // a signal makes a call return fewer
+		n, err = unix.Getdents(int(f.Fd()), buffer)
+		all = append(all, buffer[:max(n, 0)]...)
+	}
+	for rest := all; len(rest) > 0; rest = rest[binary.NativeEndian.Uint16(rest[16:]):] { // getdents(2)
 		if name := unix.ByteSliceToString(rest[19:]); name == "." || name == ".." {
 			var st unix.Stat_t
 			err = errors.Join(err, unix.Stat(dir+"/"+name, &st))

@@ -20,7 +20,8 @@ type decoder func(packed, room []byte) (int, error)
 
 const otherCompression = "make it again with mksquashfs -comp zstd"
 
-var errFiltered = fault.WithHint(fault.New(fault.Invalid, "its Squashfs is compressed with xz and -Xbcj"), otherCompression)
+var errFiltered = fault.WithHint(fault.New(fault.Invalid, "its Squashfs is compressed with xz and -Xbcj"),
+	otherCompression)
 
 // decoderOf knows the compressions that Linux does.
 func decoderOf(compression uint16) (decoder, error) {

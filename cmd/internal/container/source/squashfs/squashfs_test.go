@@ -42,10 +42,14 @@ func files(many int) []imagetest.Entry {
 	for i := range many {
 		e := imagetest.Layer(fmt.Sprintf("many/%s%d", strings.Repeat("n", random.IntN(200)), i))[0]
 		e.Content, e.Uid = strings.Repeat(fmt.Sprint(i), random.IntN(2000)), i
-		e.PAXRecords = map[string]string{"SCHILY.xattr.user.n": fmt.Sprint(i), "SCHILY.xattr.user.shared": "a long value for all"}
+		e.PAXRecords = map[string]string{
+			"SCHILY.xattr.user.n": fmt.Sprint(i), "SCHILY.xattr.user.shared": "a long value for all",
+		}
 		all = append(all, e)
 	}
-	for i, attributes := range []map[string]string{nil, {"SCHILY.xattr.security.capability": "\x01\x00", "SCHILY.xattr.trusted.a": "b"}} {
+	for i, attributes := range []map[string]string{
+		nil, {"SCHILY.xattr.security.capability": "\x01\x00", "SCHILY.xattr.trusted.a": "b"},
+	} {
 		for _, h := range []tar.Header{
 			{Name: "setuid", Mode: 0o6755, Uid: 100_000, Gid: 70_000},
 			{Name: "tmp", Typeflag: tar.TypeDir, Mode: 0o1777},
