@@ -57,7 +57,7 @@ commands ask for it at the same time. No command removes an image, because
 checkpoints may depend on it.
 
 The image must be for linux/amd64, and not encrypted. All its layers together
-may have 256 GiB and 2,000,000 files. Converting takes up to 256 MiB of memory,
+may have 256 GiB and 2,000,000 files. Converting needs up to 256 MiB of RAM,
 plus the window of a layer from "zstd --long", which may have up to 2 GiB.`
 
 // Command returns the command "container" with its subcommands.
