@@ -24,7 +24,7 @@ func (s *sweep) lacksPack() bool {
 		listed := map[pack.ID]bool{}
 		for _, f := range s.files {
 			listed[f.ID] = listed[f.ID] || f.State == packstore.Final || f.State == packstore.Condemned ||
-				f.State == packstore.Moved
+				f.State == packstore.Moved && s.view.Needs(f.To) // or else the record has gone since the listing
 		}
 		s.lacks = new(false)
 		for id := range s.view.Live() {

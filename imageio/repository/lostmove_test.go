@@ -15,15 +15,19 @@ import (
 	"fermata/imageio/vfs"
 )
 
-// withLostMoves returns a repository whose checkpoint needs the packs of a compaction, to which no name leads any more.
-// With killed, a sweep that has died has condemned them.
-func withLostMoves(t *testing.T, fsys vfs.FS, killed bool) *repository.Repository {
+// compactOne leaves checkpoint 2, whose packs have moved.
+func compactOne(t *testing.T, r *repository.Repository) {
 	t.Helper()
-	r := mustCreate(t, smallConfig(fsys))
 	mustCheckpoint(t, r, 1, map[string][]byte{"a": noise(1, 100), "b": noise(2, 100)})
 	mustCheckpoint(t, r, 2, onePack(1))
 	_, err := planAndPrune(t.Context(), r, prune.Options{Retention: prune.Retention{Last: 1}, CompactBelow: 1})
 	must(t, err)
+}
+
+// loseMoves removes the records of moves, as a purge does. With killed, a sweep that has died has also condemned the
+// new packs.
+func loseMoves(t *testing.T, r *repository.Repository, killed bool) {
+	t.Helper()
 	files, err := r.Packs.List(t.Context())
 	must(t, err)
 	w, err := r.Packs.Withdraw()
@@ -43,7 +47,6 @@ func withLostMoves(t *testing.T, fsys vfs.FS, killed bool) *repository.Repositor
 	if moves == 0 {
 		t.Fatal("no pack has moved")
 	}
-	return r
 }
 
 // In each turn, one more call on a pack succeeds. From then on, the name of the next one fails.
@@ -51,7 +54,9 @@ func TestPrune_KeepsThePackOfALostMoveWhateverFails(t *testing.T) {
 	for _, killed := range []bool{false, true} {
 		for at, reached := 0, true; reached && !t.Failed(); at++ {
 			fsys := newCrashFS(t, 1)
-			r := withLostMoves(t, fsys, killed)
+			r := mustCreate(t, smallConfig(fsys))
+			compactOne(t, r)
+			loseMoves(t, r, killed)
 			calls, failing, armed := 0, "", false
 			var mu sync.Mutex
 			pruner := mustOpen(t, smallConfig(vfs.Around(fsys, func(name string, call func() error) error {
@@ -77,4 +82,19 @@ func TestPrune_KeepsThePackOfALostMoveWhateverFails(t *testing.T) {
 			wantRestore(t, r, 2, onePack(1))
 		}
 	}
+}
+
+func TestSweep_KeepsThePackOfAMoveThatIsLostMeanwhile(t *testing.T) {
+	besideEachCall(t, 0,
+		func(r *repository.Repository) { compactOne(t, r) },
+		func(r *repository.Repository) {
+			_, err := prune.Sweep(t.Context(), r)
+			must(t, err)
+		},
+		func(r *repository.Repository) { loseMoves(t, r, false) },
+		func(r *repository.Repository) {
+			_, err := scrub.Repair(t.Context(), r, nil)
+			must(t, err)
+			wantRestore(t, r, 2, onePack(1))
+		})
 }
