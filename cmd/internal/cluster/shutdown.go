@@ -14,7 +14,8 @@ import (
 const shutdownHelp = `With --shutdown, the command first logs in to each guest as root, and runs
 poweroff. A container's program then gets its stop signal. The disks are lost
 all the same, but clients elsewhere see an orderly end. Automatic checkpoints
-pause meanwhile. If a guest is not off in time, the cluster is not stopped.`
+pause meanwhile. If a guest is not off in time, the cluster is not stopped, and
+they stay off.`
 
 // shutdownFlags are those of the commands that stop a cluster.
 type shutdownFlags struct {

@@ -61,10 +61,10 @@ func (r Request) Do(ctx context.Context, op api.OperatorClient) (err error) {
 		return r.Stop(ctx)
 	}
 	resume, err := r.pauseSchedule(ctx, op, c.GetSchedule().GetSchedule())
-	defer func() { err = errors.Join(err, resume()) }()
 	if err != nil {
-		return err
+		return errors.Join(err, resume(true))
 	}
+	defer func() { err = errors.Join(err, resume(err == nil)) }()
 	r.Notice("waiting up to %s for the guests to shut down", r.Timeout)
 	limited, cancel := context.WithTimeout(ctx, r.Timeout)
 	defer cancel()
@@ -110,19 +110,25 @@ func toAsk(c *api.Cluster) (guests []string, _ error) {
 }
 
 // pauseSchedule keeps a checkpoint of guests that are off from becoming the one that a restart takes. The caller calls
-// resume even after an error, because the request may have had its effect.
+// resume even after an error, because the request may have had its effect. Unless it says that no guest can still
+// go off in a cluster that runs, resume only tells the user.
 func (r Request) pauseSchedule(ctx context.Context, op api.OperatorClient,
-	was *api.CheckpointSchedule) (resume func() error, err error) {
+	was *api.CheckpointSchedule) (resume func(safe bool) error, err error) {
 	const never = "never"
 	isOff := func(interval string) bool { return interval == "" || interval == never }
 	if isOff(was.GetEvery()) && isOff(was.GetTransient()) {
-		return func() error { return nil }, nil
+		return func(bool) error { return nil }, nil
 	}
 	paused := proto.CloneOf(was)
 	paused.Every, paused.Transient, paused.Trickle = never, "", ""
 	r.Notice("automatic checkpoints pause until the cluster has stopped")
 	_, err = op.SetSchedule(ctx, &api.SetScheduleRequest{Cluster: r.Cluster, Schedule: paused})
-	return func() error {
+	return func(safe bool) error {
+		if !safe {
+			r.Notice("automatic checkpoints stay off, because they would save guests that have shut down; turn them on "+
+				"again with fermata cluster set %s", r.Cluster)
+			return nil
+		}
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), resumeBudget)
 		defer cancel()
 		if _, err := op.SetSchedule(ctx, &api.SetScheduleRequest{Cluster: r.Cluster, Schedule: was}); err != nil {
