@@ -196,6 +196,9 @@ func (r *runner) noteContainers(c *containers, restarted bool) error {
 		r.env.Notice("the guests continue from a checkpoint with its own image, which may not be this job's; %s", anew)
 		c.runs(c.now)
 		return nil
+	case note.Use != c.now.Use && note.Use.HasCommand() && c.now.Use.HasCommand():
+		return fault.WithHint(
+			fault.New(fault.Mismatch, `of this job and the one of its checkpoint, only one is a "fermata run"`), anew)
 	case note.Use != c.now.Use:
 		return fault.WithHint(
 			fault.New(fault.Mismatch, "of this job and the one of its checkpoint, only one has a COMMAND"), anew)

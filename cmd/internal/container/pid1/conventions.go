@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"fermata/cmd/internal/container/plan"
+	"fermata/cmd/internal/mkdirs"
 )
 
 // followConventions does what the authors of images take for granted, because Docker or Apptainer does it. A guest
@@ -19,7 +20,7 @@ func followConventions(p plan.Plan) {
 	replaceShutdownApplets()
 	if p.Environment.Apptainer { // it has those of the host
 		for _, dir := range []string{"/tmp", "/var/tmp"} {
-			if info, err := os.Stat(dir); (err != nil || info.Mode()&0o002 == 0) && makeBehindLinks(dir) == nil {
+			if info, err := os.Stat(dir); (err != nil || info.Mode()&0o002 == 0) && mkdirs.All(dir) == nil {
 				_ = os.Chmod(dir, fs.ModeSticky|0o777)
 			}
 		}

@@ -10,13 +10,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"fermata/cmd/internal/container/pid1/environ"
 	"fermata/cmd/internal/container/pid1/process"
 	"fermata/cmd/internal/container/plan"
+	"fermata/cmd/internal/mkdirs"
 	"fermata/cmd/internal/share"
 )
 
@@ -114,7 +114,7 @@ func makeFor(id process.Identity, dir string, writes bool) error {
 	err := unix.Stat(dir, &st)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		if err := makeBehindLinks(dir); err != nil {
+		if err := mkdirs.All(dir); err != nil {
 			return err
 		}
 	case err != nil:
@@ -123,24 +123,4 @@ func makeFor(id process.Identity, dir string, writes bool) error {
 		return nil
 	}
 	return os.Chown(dir, int(id.UID), int(id.GID))
-}
-
-// makeBehindLinks is like os.MkdirAll, but also makes what a link leads to. A loop fails with ELOOP.
-func makeBehindLinks(dir string) error {
-	dir = strings.TrimRight(dir, "/")
-	if _, err := os.Stat(dir + "/"); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	parent, _ := filepath.Split(dir) // not cleaned, because .. may follow a link
-	if err := makeBehindLinks(parent); err != nil {
-		return err
-	}
-	target, err := os.Readlink(dir)
-	switch {
-	case err != nil:
-		return os.MkdirAll(dir, 0o755)
-	case filepath.IsAbs(target):
-		return makeBehindLinks(target)
-	}
-	return makeBehindLinks(parent + target)
 }

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/cmd/internal/container/plan"
+	"fermata/cmd/internal/mkdirs"
 	"fermata/cmd/internal/share"
 	"fermata/protocol/wait"
 )
@@ -58,8 +59,8 @@ func bind(from string, m share.Mount) error {
 	}
 	if _, err = os.Stat(m.At); errors.Is(err, fs.ErrNotExist) {
 		if source.IsDir() {
-			err = os.MkdirAll(m.At, 0o755)
-		} else if err = os.MkdirAll(filepath.Dir(m.At), 0o755); err == nil {
+			err = mkdirs.All(m.At)
+		} else if err = mkdirs.All(filepath.Dir(m.At)); err == nil {
 			err = unix.Mknod(m.At, unix.S_IFREG|0o644, 0)
 		}
 	}

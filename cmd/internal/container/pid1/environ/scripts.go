@@ -34,7 +34,7 @@ func runScripts(ctx context.Context, v surroundings.Variables, stdout, stderr io
 	surroundings.Variables, error,
 ) {
 	runner, err := interp.New(interp.Env(expand.ListEnviron(v.List()...)), interp.StdIO(nil, stdout, stderr),
-		interp.CallHandler(umask))
+		interp.CallHandler(builtins))
 	if err != nil {
 		return nil, err
 	}
@@ -94,21 +94,42 @@ func (s shell) run(ctx context.Context, line string) error {
 	return nil
 }
 
-// umask is the builtin, which the interpreter lacks. Like Apptainer's, it knows only numbers.
-func umask(ctx context.Context, args []string) ([]string, error) {
-	switch {
-	case args[0] != "umask":
-		return args, nil
-	case len(args) == 1:
-		return []string{"echo", fmt.Sprintf("%04o", presentUmask())}, nil
+// builtins adds those that the interpreter lacks.
+func builtins(ctx context.Context, args []string) ([]string, error) {
+	plain := args
+	if len(args) > 1 && (args[0] == "builtin" || args[0] == "command") {
+		plain = args[1:]
+	}
+	switch plain[0] {
+	case "umask":
+		return umask(ctx, plain), nil
+	case "declare", "export", "local", "readonly", "typeset":
+		// The interpreter knows these only as keywords, and conda writes them as \export.
+		line := plain[0]
+		for _, word := range plain[1:] {
+			if name, value, assigns := strings.Cut(word, "="); assigns && syntax.ValidName(name) {
+				line += " " + name + "=" + text.Command(value)
+			} else {
+				line += " " + text.Command(word)
+			}
+		}
+		return []string{"eval", line}, nil
+	}
+	return args, nil
+}
+
+// umask returns the command that remains to be run. Like Apptainer's, it knows only numbers.
+func umask(ctx context.Context, args []string) []string {
+	if len(args) == 1 {
+		return []string{"echo", fmt.Sprintf("%04o", presentUmask())}
 	}
 	mask, err := strconv.ParseUint(args[1], 8, 9)
 	if err != nil {
 		_, _ = fmt.Fprintf(interp.HandlerCtx(ctx).Stderr, "umask: %q is no octal number\n", args[1]) // a warning
-		return []string{"false"}, nil
+		return []string{"false"}
 	}
 	unix.Umask(int(mask))
-	return []string{"true"}, nil
+	return []string{"true"}
 }
 
 // presentUmask returns that of this process. No other goroutine may create a file meanwhile.

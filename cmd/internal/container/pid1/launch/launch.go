@@ -75,7 +75,7 @@ func arrive(file string) (s surroundings.Surroundings, env surroundings.Variable
 	if err := os.Setenv("PWD", dir); err != nil { // for os.Getwd
 		return s, nil, err
 	}
-	image, err := recipe.Make(context.Background(), os.Stdout, os.Stderr)
+	image, err := recipe.Make(context.Background(), os.Stderr, os.Stderr) // "export -f" prints its function
 	if err != nil {
 		return s, nil, err
 	}

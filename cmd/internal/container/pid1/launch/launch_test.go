@@ -150,6 +150,8 @@ func TestGuest(t *testing.T) {
 			"hi", "y:/home/a/alice:/link:alice:none none none 0077 b.sif exec",
 			ours + "/first:/opt:" + plan.UsualPath + ":/last:/.fermata/tools",
 		}},
+		"as conda activates": {alice(), `echo 'f() { \local a="$1"; \eval "\export A=\"$a\""; builtin export B=2; }
+			f "x y"; export -f f' | sif 90-e.sh; job 'echo "$A" $B ${a-none}' 2>/dev/null`, []string{"x y 2 none"}},
 		"a script that exits": {alice(), `echo 'false; exit' | sif 90-e.sh; launch true; echo $?`, []string{
 			"fermata-init: read the image's environment: /.singularity.d/env/90-e.sh: it ends with exit status 1", "125",
 		}},

@@ -16,6 +16,7 @@ import (
 
 	"fermata/cmd/internal/container/pid1/process"
 	"fermata/cmd/internal/container/plan"
+	"fermata/cmd/internal/mkdirs"
 	"fermata/cmd/internal/surroundings"
 )
 
@@ -89,7 +90,7 @@ func makeFor(u surroundings.User, dir string) error {
 	if _, err := os.Lstat(dir); !filepath.IsAbs(dir) || !errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
+	if err := mkdirs.All(filepath.Dir(dir)); err != nil {
 		return err
 	}
 	// The thread keeps root's right to write anywhere, and ends with the goroutine; see capabilities(7).
