@@ -145,6 +145,10 @@ func pull(ctx context.Context, op *verb.Operator, own cache.Cache, name string) 
 	if err == nil {
 		display.Done()
 	}
+	if err == nil && e.Unreviewed != nil {
+		op.Env.Notice("an older release has converted %s, which in rare cases loses files; to check that, pull it once "+
+			"where its layers can be read (%s)", text.Shown(name), text.OneLine(e.Unreviewed))
+	}
 	if err == nil && e.SignalUnknown != nil {
 		op.Env.Notice("%s gets SIGTERM to stop, because the cache lacks its stop signal and the registry does not tell it "+
 			"(%s); pull it once where the registry answers", text.Shown(name), text.OneLine(e.SignalUnknown))

@@ -6,6 +6,7 @@
 //	NAME/root           the file system
 //	NAME/image.json     its description, whose SHA-256 is NAME; so a path never gets other bytes
 //	NAME/stop-signal    what the description lacks, because it must stay the same in all releases
+//	NAME/complete       says that no release has left out files; see review
 //	source-IDENTITY     a symbolic link to NAME
 //	KIND-SHA256         a kernel or a RAM disk
 //	boot-PAIR.KIND      a symbolic link to that; see Boot
@@ -61,6 +62,8 @@ type Entry struct {
 	StopSignal string `json:"-"`
 	// SignalUnknown says why neither the cache nor the source could tell StopSignal.
 	SignalUnknown error `json:"-"`
+	// Unreviewed says why the layers could not tell whether an older release has left out files.
+	Unreviewed error `json:"-"`
 }
 
 // Cache is the path of a user's private directory.
@@ -74,6 +77,9 @@ func (c Cache) path(names ...string) string {
 func (c Cache) Get(ctx context.Context, image source.Image, p source.Progress, waits func()) (Entry, error) {
 	release := c.keepLayers(image)
 	e, err := c.get(ctx, image, p, waits)
+	if err == nil && !isComplete(e) {
+		e, err = c.review(ctx, e, image, p, waits)
+	}
 	if err != nil {
 		return e, err
 	}
@@ -95,12 +101,7 @@ func (c Cache) get(ctx context.Context, image source.Image, p source.Progress, w
 		if e, err = c.find(identity); !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		failure := c.convertIn(ctx, prefix, image, rootfs.Current, p, func(dir, name string, _ Entry) error {
-			if err := c.publish(dir, name); err != nil {
-				return err
-			}
-			return c.link(c.path(sourcePrefix+identity), name)
-		})
+		failure := c.convertIn(ctx, prefix, image, rootfs.Current, p, c.offering(image))
 		// Where locks are per node, the entry of another may be what has used up the quota.
 		if e, err = c.find(identity); failure != nil && (err != nil || fault.ClassOf(failure) != fault.NoSpace) {
 			return failure

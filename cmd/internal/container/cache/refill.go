@@ -78,7 +78,7 @@ func (c Cache) Refill(ctx context.Context, path string, description []byte, imag
 					return err
 				}
 				_, _ = stopSignal(ctx, c.path(name), image) // so that a later Get needs no registry
-				return c.link(c.path(sourcePrefix+image.Identity()), name)
+				return c.offer(name, image)
 			})
 			if !errors.Is(err, errOther) || !layered {
 				return err

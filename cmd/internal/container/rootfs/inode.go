@@ -84,7 +84,9 @@ func (t *Tree) store(h *tar.Header, content io.Reader) (n node, err error) {
 		if h.Size > MaxBytes-t.contents.bytes {
 			return n, ErrTooLarge
 		}
-		n.kind, i.mode, i.size = regular, i.mode|unix.S_IFREG, h.Size
+		if n.kind, i.mode, i.size = regular, i.mode|unix.S_IFREG, h.Size; t.to.DryRun {
+			break
+		}
 		if i.place, data, err = t.contents.add(content, h.Size); err != nil {
 			return n, err
 		}

@@ -19,4 +19,6 @@ type Target struct {
 	Image   *os.File
 	Scratch *os.File // gets names, attributes and small files, which need not fit into memory
 	Edition Edition
+	// DryRun leaves Image empty. It only finds out whether the edition First lacks files.
+	DryRun bool
 }

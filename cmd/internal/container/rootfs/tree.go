@@ -47,7 +47,7 @@ const whiteout, opaque = ".wh.", ".wh..wh..opq"
 // Tree is the result of some layers.
 type Tree struct {
 	names
-	edition       Edition
+	to            Target
 	contents      *contents
 	implied       mark // the record of a directory that has no entry
 	usual         majority
@@ -58,7 +58,7 @@ type Tree struct {
 
 // New returns an empty tree, which the caller must close. The image is whole only after Finish.
 func New(to Target) (*Tree, error) {
-	t := &Tree{edition: to.Edition, contents: newContents(to.Image)}
+	t := &Tree{to: to, contents: newContents(to.Image)}
 	t.journal.file, t.seed, t.last = to.Scratch, maphash.MakeSeed(), root
 	if err := cmp.Or(t.nodes.allocate(maxNodes), t.index.allocate(indexEntries)); err != nil {
 		t.Close()
@@ -179,7 +179,7 @@ func (t *Tree) hide(dir, name string, all bool) {
 	id := t.find(in, name)
 	switch {
 	case !all && id == none:
-	case throughNew && t.edition != First:
+	case throughNew && t.to.Edition != First:
 		t.corrected = true
 	case all:
 		t.empty(in)

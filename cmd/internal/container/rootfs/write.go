@@ -10,13 +10,15 @@ import (
 
 // Finish completes the image. Only Close and Corrected may follow.
 func (t *Tree) Finish(ctx context.Context) error {
-	t.index.free()
+	if t.index.free(); t.to.DryRun {
+		return nil
+	}
 	s := &survey{names: &t.names, usual: t.usual.stamp}
 	defer s.close()
 	if err := s.take(ctx); err != nil {
 		return err
 	}
-	l := s.choose(t.edition)
+	l := s.choose(t.to.Edition)
 	if err := l.settle(ctx, t.contents); err != nil {
 		return err
 	}
