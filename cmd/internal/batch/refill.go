@@ -57,8 +57,8 @@ func (r *runner) refill(ctx context.Context, b booted) error {
 }
 
 func (r *runner) sayLost(err error) {
-	r.env.Notice("checkpoints and restarts need what the cache of containers has lost, and it cannot be brought back: "+
-		"%s; use fermata container pull where that works", text.OneLine(err))
+	r.env.Notice("the job cannot refill the cache of containers: %s; unless its nodes have a copy of the image, "+
+		"run fermata container pull where that works", text.OneLine(err))
 }
 
 // guardCache refills the cache while the guests run, because no checkpoint succeeds without their images, not even the
@@ -76,7 +76,9 @@ func (r *runner) guardCache(ctx context.Context) (stop func()) {
 		case <-ctx.Done():
 		case b = <-r.containers.running:
 		}
-		for images, pause := b.images(), purgeLook; wait.For(ctx, pause) == nil; {
+		// If one is missing already, the guests have a copy, as after an import.
+		images := slices.DeleteFunc(b.images(), func(path string) bool { return purged([]string{path}) })
+		for pause := purgeLook; wait.For(ctx, pause) == nil; {
 			if !purged(images) {
 				pause = purgeLook
 			} else if err := r.refill(ctx, b); err != nil && ctx.Err() == nil {

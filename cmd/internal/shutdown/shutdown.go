@@ -133,7 +133,7 @@ func (r Request) pauseSchedule(ctx context.Context, op api.OperatorClient,
 		defer cancel()
 		if _, err := op.SetSchedule(ctx, &api.SetScheduleRequest{Cluster: r.Cluster, Schedule: was}); err != nil {
 			return fault.WithHint(fmt.Errorf("automatic checkpoints may still be off: %w", err),
-				"set them again with fermata cluster set")
+				"set them again with fermata cluster policy set")
 		}
 		return nil
 	}, err
