@@ -70,11 +70,13 @@ func TestWalk(t *testing.T) {
 const containerSeed = "2"
 
 // TestLong_Walk_Container has a script, because a minute has too few steps with Linux to leave them to chance.
-// It takes about 1 minute.
+// It takes about 2 minutes.
 func TestLong_Walk_Container(t *testing.T) {
 	t.Parallel()
 	cfg := prepared(t, "-seed", containerSeed).nth(0)
-	cfg.Script = []plan.Move{{Step: "replace-image", Seed: 1}, {Step: "lose-image"}, {Step: "login"}}
+	cfg.Script = []plan.Move{
+		{Step: "replace-image", Seed: 1}, {Step: "lose-image"}, {Step: "purge-cache"}, {Step: "login"},
+	}
 	cfg.Settings.Hooks = true
 	out, err := walkSeed(t.Context(), cfg, t.Output())
 	if err != nil || out.Finding != nil {

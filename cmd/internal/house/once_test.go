@@ -39,6 +39,7 @@ var saidOnce = []struct {
 		"experiments/guests/debian.go":                   "moves the output of another program",
 		"experiments/guests/quick/quick.go":              "moves the output of another program",
 		"experiments/internal/release/release.go":        "moves the output of another program",
+		"experiments/walk/internal/walker/container.go":  "renames a directory",
 		"experiments/walk/internal/walker/failpoints.go": "renames a symbolic link",
 	}},
 }

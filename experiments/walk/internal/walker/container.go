@@ -27,6 +27,7 @@ const (
 type sources struct {
 	mu      sync.Mutex // is held during a build
 	edition int
+	earlier []string          // the paths to which the sources of earlier editions have moved
 	lost    map[string][]byte // by their paths
 }
 
@@ -61,8 +62,15 @@ func (w *walker) buildSources(ctx context.Context) error {
 		image.Write(ctx, w.rig.Path(imageSource), w.Program, w.sources.edition))
 }
 
+// removeSources keeps the image where Fermata does not look.
 func (w *walker) removeSources() error {
-	return errors.Join(os.RemoveAll(w.rig.Path(imageSource)), os.RemoveAll(filepath.Dir(w.rig.Path(kernelSource))))
+	moved := w.rig.Path(fmt.Sprint("earlier-", len(w.sources.earlier), ".oci"))
+	if err := os.Rename(w.rig.Path(imageSource), moved); err == nil {
+		w.sources.earlier = append(w.sources.earlier, moved)
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return os.RemoveAll(filepath.Dir(w.rig.Path(kernelSource)))
 }
 
 // provideSources builds the sources if the guests need them and they are missing.
@@ -163,6 +171,9 @@ func (w *walker) refillCache() error {
 	defer w.sources.mu.Unlock()
 	for path, data := range w.sources.lost {
 		w.log("  %s is back", path)
+		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) { // a purge may have left a link, or no directory
+			_, _ = os.Remove(path), os.MkdirAll(filepath.Dir(path), 0o700) // or the write fails
+		}
 		err := atomicfile.Write(path, data, atomicfile.Options{Mode: 0o400, NoReplace: true})
 		if err != nil && !errors.Is(err, fs.ErrExist) { // a new cluster has had it made again
 			return err

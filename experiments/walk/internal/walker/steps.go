@@ -80,6 +80,7 @@ var steps = []step{
 
 	{"replace-image", plan.Work, 10, contained | staple | saved | claims | onLazy, restorePoints, (*act).replaceImage},
 	{"lose-image", plan.Solo, 6, contained | staple, nil, (*act).loseImage},
+	{"purge-cache", plan.Solo, 6, contained | staple, nil, (*act).purgeCache},
 	{"login", plan.Work, 8, contained | staple | onRound, nil, (*act).login},
 	{"job", plan.Solo, 3, contained | staple, nil, (*act).job},
 

@@ -1,0 +1,104 @@
+package walker
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"fermata/coordinator/spec"
+	"fermata/experiments/walk/internal/model"
+)
+
+// remedy finds the command that an error names.
+var remedy = regexp.MustCompile("`fermata (container refill [^`]+)`")
+
+// purgeCache takes files from the cache of a cluster that is stopped, and does what the failure of its restart says.
+// Branches go first, because they have those files open.
+func (a *act) purgeCache() error {
+	a = a.alone(a.ctx, original)
+	if err := errors.Join(a.provideSources(a.ctx), a.refillCache(), a.removeBranches()); err != nil {
+		return err
+	}
+	if err := a.take(); err != nil {
+		return err
+	}
+	id := a.turn.Taken[len(a.turn.Taken)-1].ID
+	if err := a.stop(original); err != nil {
+		return err
+	}
+	image, err := a.purge()
+	if err != nil {
+		return err
+	}
+	_, err = a.call(command{
+		line:   "restart " + original + " --dry-run --from " + id,
+		excuse: func(r *refusal) bool { return remedy.MatchString(r.said) || a.lacks(id)(r) },
+	})
+	r, refused := errors.AsType[*refusal](err)
+	switch {
+	case err == nil:
+		return model.FailedStep.Found("%s could be restarted without its image", id)
+	case !refused || !remedy.MatchString(r.said):
+		return err // the next boot gets the files back from the walk
+	case !strings.Contains(r.said, a.rig.Path(imageSource)):
+		return model.FailedStep.Found("the source is not named: %v", r)
+	}
+	if err := a.refillBy(remedy.FindStringSubmatch(r.said)[1], image); err != nil {
+		return err
+	}
+	if a.oneIn(3) {
+		return a.start()
+	}
+	return a.restore("restart", id, a.loading()+a.pick("", a.placement()))
+}
+
+// purge removes the image, whose path it returns, and some of the cluster's other files.
+func (a *act) purge() (image string, _ error) {
+	s, err := spec.Stored(original, a.clusterNamed(original).GetSpecYaml())
+	if err != nil {
+		return "", err
+	}
+	g := s.Guests[0]
+	image = g.Disks[0].Path
+	kernel, kernelErr := filepath.EvalSymlinks(g.Kernel)
+	initrd, initrdErr := filepath.EvalSymlinks(g.Initrd)
+	if err := errors.Join(kernelErr, initrdErr, a.emptyCache()); err != nil {
+		return "", err
+	}
+	a.sources.mu.Lock()
+	defer a.sources.mu.Unlock()
+	for _, link := range [][2]string{{kernel, g.Kernel}, {initrd, g.Initrd}} {
+		if link[0] != link[1] && a.oneIn(2) { // the link stays, and may dangle
+			err = errors.Join(err, os.Symlink(filepath.Base(link[0]), link[1]))
+		}
+	}
+	for _, path := range []string{kernel, initrd, filepath.Dir(image) + "/image.json", filepath.Dir(image)} {
+		if a.oneIn(2) {
+			a.log("  %s is purged", path)
+			err = errors.Join(err, os.RemoveAll(path))
+		}
+	}
+	return image, err
+}
+
+// refillBy runs the command that an error has named. If the source has been rebuilt, that needs the earlier one.
+func (a *act) refillBy(line, image string) error {
+	isRebuilt := func(r *refusal) bool { return len(a.sources.earlier) > 0 && strings.Contains(r.said, "other content") }
+	_, err := a.call(command{line: line, excuse: isRebuilt})
+	if r, refused := errors.AsType[*refusal](err); refused && isRebuilt(r) {
+		if _, err := os.Stat(image); !errors.Is(err, fs.ErrNotExist) {
+			return model.WrongData.Found("%s is there after %v", image, r)
+		}
+		a.saw("caches refilled", "from-an-earlier-source")
+		err = a.run("%s --from %s", line, strings.Join(a.sources.earlier, " --from "))
+	}
+	if err == nil {
+		a.sources.mu.Lock()
+		defer a.sources.mu.Unlock()
+		clear(a.sources.lost) // so that a boot gets nothing from the walk
+	}
+	return err
+}
