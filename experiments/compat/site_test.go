@@ -41,7 +41,8 @@ type site struct {
 	daemons map[string]*exec.Cmd
 	running map[string]string // the binary of each daemon
 
-	coordinators string // as commands name them
+	coordinators string   // as commands name them
+	env          []string // further variables of commands
 }
 
 // newSite prepares a site with the program cli. Its guests may use files below its own directory and guestDir.
@@ -130,6 +131,7 @@ func (s *site) try(args ...string) answer {
 		"PATH=" + os.Getenv("PATH"), "FERMATA_COORDINATOR=" + s.coordinators, "FERMATA_CERTS=" + s.path("certs"),
 		"FERMATA_REPOSITORY=" + s.path("repository"), "FERMATA_REPOSITORY_KEY_FILE=" + s.path("key"),
 	}
+	cmd.Env = append(cmd.Env, s.env...)
 	if err := cmd.Run(); cmd.ProcessState == nil {
 		s.t.Fatal(err)
 	}
