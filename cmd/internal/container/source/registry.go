@@ -77,7 +77,9 @@ func (r *registry) ask(ctx context.Context, request func(*session) error) error 
 			return nil
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case status == http.StatusUnauthorized || status == http.StatusForbidden:
+		// A server of tokens answers 400 if an identity token has expired (RFC 6749, 5.2).
+		case status == http.StatusUnauthorized || status == http.StatusForbidden ||
+			status == http.StatusBadRequest && r.session == nil:
 			next := r.logins.Next(ctx)
 			if next == nil {
 				return fault.WithHint(fault.New(fault.Denied, "%s (%s)", said(err), r.logins),

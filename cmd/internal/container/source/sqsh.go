@@ -48,7 +48,10 @@ func openSquashfs(f *os.File, head []byte) (Image, error) {
 	if err := wantShellForGuests(files); err != nil {
 		return nil, err
 	}
-	if is, err := files.Has("/.singularity.d"); is || err != nil {
+	// NVIDIA's Docker images have /.singularity.d, too.
+	ofSingularity, err := files.Has("/.singularity.d")
+	ofEnroot, rcErr := files.Has("/etc/rc")
+	if err := cmp.Or(err, rcErr); ofSingularity && !ofEnroot || err != nil {
 		return &sifImage{file, content}, err
 	}
 	process, err := enrootProcess(files)

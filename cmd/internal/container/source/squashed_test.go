@@ -131,4 +131,8 @@ func TestOpen_TakesAnImageOfSingularity2ForASIF(t *testing.T) {
 			t.Errorf("after %q: %+v, %d of %d bytes, %v", before, root, len(content), len(image), err)
 		}
 	}
+	image = imagetest.Squashfs(t, imagetest.Layer(".singularity.d/ .singularity.d/runscript=1 etc/ etc/rc=1"))
+	if root, _, _, err := convert(t, fileWith(t, image)); err != nil || root.IsApptainer() {
+		t.Errorf("one of enroot: %+v, %v", root, err)
+	}
 }
