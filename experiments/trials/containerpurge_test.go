@@ -113,7 +113,7 @@ func TestLong_Container_JobRefillsItsCache(t *testing.T) {
 	j.check(os.Rename(image, image+".moved"))
 	j.writeImage("new")
 	_, _, end = j.begin(args...)
-	end(fault.Invalid.ExitCode(), "other content", "`fermata container pull "+image+" --cache ")
+	end(fault.Invalid.ExitCode(), "other content", "`fermata container pull "+image+" --restore ")
 	j.check(errors.Join(os.RemoveAll(image), os.Rename(image+".moved", image)))
 	_, output, end = j.begin(args...)
 	j.until("the restart", func() bool { return strings.Contains(output(), "restarted") })

@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -112,11 +111,16 @@ func (g Guest) remedy(args []string) string {
 	came := "its image came from " + source
 	command := append([]string{"fermata", "container", "refill"}, args...)
 	if source == "" {
-		source, came = "SOURCE", "an older release has not recorded the SOURCE of its image"
+		source, came = "SOURCE", "the SOURCE of its image is not recorded"
 		command = append(command, "--from", source)
 	}
 	if g.InJob { // its user cannot ask the coordinator, and the job makes its own boot files
-		command = []string{"fermata", "container", "pull", source, "--cache", filepath.Join(g.Image, "../../..")}
+		command = Restore(source, g.Image)
 	}
 	return fmt.Sprintf("%s; to bring all back, run `%s`", came, text.Command(command...))
+}
+
+// Restore returns the command that brings one image back.
+func Restore(source, image string) []string {
+	return []string{"fermata", "container", "pull", source, "--restore", image}
 }

@@ -41,7 +41,7 @@ func TestExplain_NamesTheRemedyOnlyForTheCache(t *testing.T) {
 			"/my a.sif; to bring all back, run `fermata container refill sim@3`"},
 		{g, fault.New(fault.Mismatch, "%s has changed", image), "has changed; its image came from /my a.sif"},
 		{provenance.Guest{Image: image}, missing(image), "`fermata container refill sim@3 --from SOURCE`"},
-		{provenance.Guest{Image: image, UserData: data, InJob: true}, missing(image), "pull '/my a.sif' --cache /c`"},
+		{provenance.Guest{Image: image, UserData: data, InJob: true}, missing(image), "'/my a.sif' --restore " + image},
 		{g, missing("/data.raw"), ""},
 		{g, fmt.Errorf("open %s: %w", image, fs.ErrPermission), ""},
 		{provenance.Guest{Image: "/vm/root"}, missing("/vm/root"), ""},

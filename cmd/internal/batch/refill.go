@@ -11,6 +11,7 @@ import (
 
 	"fermata/cmd/internal/container"
 	"fermata/coordinator/spec"
+	"fermata/internal/provenance"
 	"fermata/protocol/text"
 	"fermata/protocol/wait"
 )
@@ -58,7 +59,7 @@ func (r *runner) refill(ctx context.Context, b booted) error {
 
 func (r *runner) sayLost(err error) {
 	r.env.Notice("the job cannot refill the cache of containers: %s; unless its nodes have a copy of the image, "+
-		"run fermata container pull where that works", text.OneLine(err))
+		"restore it where that works", text.OneLine(err))
 }
 
 // guardCache refills the cache while the guests run, because no checkpoint succeeds without their images, not even the
@@ -77,7 +78,9 @@ func (r *runner) guardCache(ctx context.Context) (stop func()) {
 		case b = <-r.containers.running:
 		}
 		// If one is missing already, the guests have a copy, as after an import.
-		images := slices.DeleteFunc(b.images(), func(path string) bool { return purged([]string{path}) })
+		images := slices.DeleteFunc(b.images(), func(path string) bool {
+			return !provenance.IsCached(path) || purged([]string{path})
+		})
 		for pause := purgeLook; wait.For(ctx, pause) == nil; {
 			if !purged(images) {
 				pause = purgeLook

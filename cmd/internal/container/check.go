@@ -39,7 +39,7 @@ func Check(
 		return "", "", err
 	}
 	return text.Shown(fmt.Sprintf("kernel %s, cache %s", release, shared)), "",
-		errors.Join(cache.Check(shared), checkAllowed(shared, allowed))
+		errors.Join(cache.Check(shared, cache.Trust(s.HasCacheOfLab())), checkAllowed(shared, allowed))
 }
 
 func checkKernel(s site.Site) (release string, _ error) {

@@ -54,15 +54,16 @@ the next one within two days continues it.
 The result goes to a cache: a directory of yours, or root's with the mode 1777.
 Each user has a private one in it. An image is converted only once, even if many
 commands ask for it at the same time. No command removes an image, because
-checkpoints may depend on it.
+checkpoints may depend on it. If a purge has, --restore brings back the very
+bytes that a checkpoint needs, or fails.
 
 The image must be for linux/amd64, and not encrypted. All its layers together
 may have 256 GiB and 2,000,000 files. Converting needs up to 256 MiB of RAM,
-plus the window of a layer from "zstd --long", which may have up to 2 GiB.`
+or more for a layer from "zstd --long" or with a large dictionary of xz.`
 
 // Command returns the command "container" with its subcommands.
 func Command(op *verb.Operator, more ...*cobra.Command) *cobra.Command {
-	var shared string
+	var shared, lost string
 	c := &cobra.Command{
 		Use:   "pull SOURCE",
 		Short: "Convert a container image into a disk, and keep it in a cache",
@@ -72,6 +73,9 @@ func Command(op *verb.Operator, more ...*cobra.Command) *cobra.Command {
 		Args: verb.Names("SOURCE"),
 		RunE: func(c *cobra.Command, args []string) error {
 			op.Env.OnInterrupt("the cache gets no image, but the next pull continues a download")
+			if lost != "" {
+				return restore(c.Context(), op, args[0], lost)
+			}
 			var e cache.Entry
 			own, err := cacheFor(op, shared)
 			if err == nil {
@@ -84,6 +88,8 @@ func Command(op *verb.Operator, more ...*cobra.Command) *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&shared, "cache", "", "`DIR` (default: the site's)")
+	c.Flags().StringVar(&lost, "restore", "", "`PATH` of an image that a purge has taken")
+	c.MarkFlagsMutuallyExclusive("cache", "restore")
 	return verb.Group("container", "Turn container images into disks", append(more, op.Follows(c))...)
 }
 
@@ -121,7 +127,7 @@ func openCache(s site.Site) (cache.Cache, error) {
 	if err != nil {
 		return "", err
 	}
-	return cache.Open(shared)
+	return cache.Open(shared, cache.Trust(s.HasCacheOfLab()))
 }
 
 func pull(ctx context.Context, op *verb.Operator, own cache.Cache, name string) (e cache.Entry, err error) {

@@ -98,7 +98,7 @@ func (r Refill) image(ctx context.Context, m made) (Refilled, error) {
 		sources = slices.Concat(r.From, []string{m.Source})
 	}
 	if len(sources) == 0 {
-		return done, fault.WithHint(fault.New(fault.NotFound, "an older release has not recorded its source"),
+		return done, fault.WithHint(fault.New(fault.NotFound, "its source is not recorded"),
 			"name it with --from")
 	}
 	var failures []error
@@ -109,7 +109,8 @@ func (r Refill) image(ctx context.Context, m made) (Refilled, error) {
 		}
 		failures = append(failures, fmt.Errorf("%s: %w", text.Shown(name), err))
 	}
-	return done, fault.WithHint(errors.Join(failures...), "nothing was changed; any copy of the original will do")
+	return done, fault.WithHint(errors.Join(failures...), "nothing was changed; any copy of the original will do for "+
+		text.Shown(text.Command(provenance.Restore("SOURCE", m.image())...)))
 }
 
 func (r Refill) convert(ctx context.Context, own cache.Cache, path string, description []byte, name string) error {

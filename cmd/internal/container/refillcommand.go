@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -12,11 +13,13 @@ import (
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/container/cache"
+	"fermata/cmd/internal/container/source"
 	"fermata/cmd/internal/progress"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/render"
 	"fermata/cmd/internal/verb"
 	"fermata/coordinator/spec"
+	"fermata/internal/provenance"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -79,6 +82,33 @@ func RefillCommand(op *verb.Operator, repository Repository) *cobra.Command {
 	return op.Follows(c)
 }
 
+// restore serves "container pull --restore", which needs neither a coordinator nor the repository.
+func restore(ctx context.Context, op *verb.Operator, name, path string) error {
+	if !filepath.IsAbs(path) || !provenance.IsCached(path) {
+		return app.Usagef("--restore: want the path that the error names, such as CACHE/UID/SHA256/root")
+	}
+	display, err := progress.New(ctx, op.Progress, op.Env.Stderr, op.Env.Terminal)
+	if err != nil {
+		return err
+	}
+	r, back := Refill{Op: op, From: []string{name}, Progress: onto(display)}, op.Env.RedirectNotices(display)
+	done, err := r.image(ctx, made{Guest: spec.Guest{Disks: []spec.Disk{{Path: path}}}})
+	if err == nil {
+		display.Done()
+	}
+	back()
+	if display.Close(); err != nil {
+		return verb.Attempt("restore "+text.Shown(path), app.Cause(ctx, err))
+	}
+	return op.Print(refilled{[]Refilled{done}})
+}
+
+func onto(display progress.Display) source.Progress {
+	return func(step string, done, total int64) {
+		display.Event(&api.Event{Step: step, DoneBytes: uint64(done), TotalBytes: uint64(total)})
+	}
+}
+
 // target is what the user has named.
 type target struct {
 	op         *verb.Operator
@@ -101,9 +131,7 @@ func (t target) refill(ctx context.Context, r Refill) ([]Refilled, error) {
 	}
 	defer display.Close()
 	defer t.op.Env.RedirectNotices(display)()
-	r.Saved, r.Progress = t.bootFiles, func(step string, done, total int64) {
-		display.Event(&api.Event{Step: step, DoneBytes: uint64(done), TotalBytes: uint64(total)})
-	}
+	r.Saved, r.Progress = t.bootFiles, onto(display)
 	images, err := r.Images(ctx, s)
 	if err != nil {
 		return nil, err

@@ -126,7 +126,7 @@ func (r Request) pauseSchedule(ctx context.Context, op api.OperatorClient,
 	return func(safe bool) error {
 		if !safe {
 			r.Notice("automatic checkpoints stay off, because they would save guests that have shut down; turn them on "+
-				"again with fermata cluster set %s", r.Cluster)
+				"again with fermata cluster policy set %s", r.Cluster)
 			return nil
 		}
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), resumeBudget)

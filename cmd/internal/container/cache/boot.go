@@ -57,7 +57,16 @@ func (c Cache) RefillBoot(b Boot, content BootContent) error {
 	if err := errors.Join(put(files.Kernel, content.Kernel), put(files.Initrd, content.Initrd)); err != nil || b == files {
 		return err
 	}
-	return errors.Join(c.link(b.Kernel, filepath.Base(files.Kernel)), c.link(b.Initrd, filepath.Base(files.Initrd)))
+	// If the process dies between the two links, the pair must be incomplete, and not mixed.
+	if old, err := os.Readlink(b.Initrd); err == nil && old != filepath.Base(files.Initrd) {
+		if err := unlessMissing(os.Remove(b.Initrd)); err != nil {
+			return err
+		}
+	}
+	if err := c.link(b.Kernel, filepath.Base(files.Kernel)); err != nil {
+		return err
+	}
+	return c.link(b.Initrd, filepath.Base(files.Initrd))
 }
 
 // Whole reports whether both paths lead to files that have the content after which they are named.

@@ -33,7 +33,7 @@ type rig struct {
 }
 
 func newRig(t *testing.T) *rig {
-	c, err := cache.Open(t.TempDir())
+	c, err := cache.Open(t.TempDir(), cache.NoAncestor)
 	must(t, err)
 	return &rig{Cache: c, t: t, before: func() {}}
 }

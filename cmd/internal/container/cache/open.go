@@ -23,9 +23,19 @@ const (
 	maxLinks = 40
 )
 
+// Trust says how much of the path to a shared directory has to be safe from other users.
+type Trust bool
+
+const (
+	// NoAncestor is for the cache of a site or a user.
+	NoAncestor Trust = false
+	// Ancestors is for that of a lab: whoever can replace its directory has its keys and settings, too.
+	Ancestors Trust = true
+)
+
 // Open returns the directory of this process's user in a shared one, and creates it if need be.
-func Open(shared string) (Cache, error) {
-	if err := checkShared(shared); err != nil {
+func Open(shared string, trust Trust) (Cache, error) {
+	if err := checkShared(shared, trust); err != nil {
 		return "", err
 	}
 	dir := ownIn(shared)
@@ -44,6 +54,7 @@ func Open(shared string) (Cache, error) {
 }
 
 // Holding opens the cache that has, or has had, the file system at a path. It also makes the shared directory again.
+// Checkpoints name that path, so no other cache would do, and they verify what they find there.
 func Holding(path string) (Cache, error) {
 	dir := filepath.Dir(filepath.Dir(path))
 	shared := filepath.Dir(dir)
@@ -54,11 +65,11 @@ func Holding(path string) (Cache, error) {
 	if err := remake(shared); err != nil {
 		return "", err
 	}
-	return Open(shared)
+	return Open(shared, Ancestors)
 }
 
 // remake makes a missing directory only below one of this user's, because that of a site has to be root's. Root makes no
-// more than one, because a file system that is not mounted lacks all.
+// more than one, and none in an empty directory, because a file system may not be mounted there.
 func remake(dir string) error {
 	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -69,6 +80,8 @@ func remake(dir string) error {
 			return err
 		}
 		mode = 0o755
+	} else if beside, _ := os.ReadDir(parent); len(beside) == 0 {
+		return nil
 	}
 	var st unix.Stat_t
 	if unix.Stat(parent, &st) != nil || int(st.Uid) != os.Geteuid() {
@@ -81,8 +94,8 @@ func remake(dir string) error {
 }
 
 // Check says why Open would fail, and changes nothing. It tells root that about all users.
-func Check(shared string) error {
-	if err := checkShared(shared); err != nil {
+func Check(shared string, trust Trust) error {
+	if err := checkShared(shared, trust); err != nil {
 		return err
 	}
 	err := checkPrivate(ownIn(shared), os.Geteuid())
@@ -143,7 +156,7 @@ func userOf(uid int) string {
 
 // checkShared refuses a shared directory that is missing, or that others could replace or change. It walks the path as
 // the kernel does, because whoever can replace a directory or a link on the way decides where it ends.
-func checkShared(shared string) error {
+func checkShared(shared string, trust Trust) error {
 	var top unix.Stat_t
 	if err := unix.Stat("/", &top); err != nil {
 		return fmt.Errorf("look at /: %w", err)
@@ -154,13 +167,14 @@ func checkShared(shared string) error {
 		name, rest, _ = strings.Cut(rest, "/")
 		next := filepath.Join(at, name) // at has no links, so .. is its parent
 		var st unix.Stat_t
+		counts := trust == NoAncestor || strings.Trim(rest, "/") == ""
 		switch err := unix.Lstat(next, &st); {
 		case errors.Is(err, fs.ErrNotExist):
 			return fault.WithHint(fault.New(fault.NotFound, "the cache %s is missing", text.Shown(shared)),
 				"make it with the mode 1777")
 		case err != nil:
 			return fmt.Errorf("look at %s: %w", text.Shown(next), err)
-		case st.Uid != 0 && st.Uid != top.Uid && int(st.Uid) != os.Geteuid(): // a user namespace may not map root
+		case counts && st.Uid != 0 && st.Uid != top.Uid && int(st.Uid) != os.Geteuid(): // a namespace may not map root
 			return fault.WithHint(fault.New(fault.Denied, "%s owns %s, and could replace the cache %s",
 				userOf(int(st.Uid)), text.Shown(next), text.Shown(shared)), "it must be root's or yours; or "+elsewhere)
 		case st.Mode&unix.S_IFMT == unix.S_IFLNK:
@@ -171,7 +185,8 @@ func checkShared(shared string) error {
 			if rest = target + "/" + rest; filepath.IsAbs(target) {
 				at = "/"
 			}
-		case st.Mode&unix.S_ISVTX == 0 && (st.Mode&0o002 != 0 || st.Mode&0o020 != 0 && !groupIsPrivate(next, st)):
+		case counts && st.Mode&unix.S_ISVTX == 0 &&
+			(st.Mode&0o002 != 0 || st.Mode&0o020 != 0 && !groupIsPrivate(next, st)):
 			return fault.WithHint(fault.New(fault.Denied, "other users can write to %s, and could replace the cache %s",
 				text.Shown(next), text.Shown(shared)), "prevent that with chmod +t or chmod go-w; or "+elsewhere)
 		default:

@@ -19,8 +19,8 @@ const asUser = "FERMATA_TEST_CACHE"
 
 func TestMain(m *testing.M) {
 	if shared := os.Getenv(asUser); shared != "" {
-		checked := cache.Check(shared)
-		_, err := cache.Open(shared)
+		checked := cache.Check(shared, cache.NoAncestor)
+		_, err := cache.Open(shared, cache.NoAncestor)
 		if (checked == nil) != (err == nil) || err != nil && fault.ClassOf(err) != fault.Denied {
 			os.Exit(2)
 		} else if err != nil {
@@ -74,8 +74,18 @@ func TestCheck_TellsRootOfAUserWhoIsBlocked(t *testing.T) {
 	mustrun.Need(t, mustrun.Root)
 	shared := t.TempDir()
 	taken := filepath.Join(shared, "4711")
-	must(t, errors.Join(os.Mkdir(taken, 0o700), os.Chown(taken, 4711, 0), cache.Check(shared), os.Chown(taken, 4712, 0)))
-	if err := cache.Check(shared); err == nil || !strings.Contains(fault.HintOf(err), "FERMATA_CONTAINER_CACHE") {
+	must(t, errors.Join(os.Mkdir(taken, 0o700), os.Chown(taken, 4711, 0), cache.Check(shared, cache.NoAncestor), os.Chown(taken, 4712, 0)))
+	if err := cache.Check(shared, cache.NoAncestor); err == nil || !strings.Contains(fault.HintOf(err), "FERMATA_CONTAINER_CACHE") {
 		t.Error(err)
+	}
+}
+
+func TestOpen_TakesALabInTheHomeOfAnotherUser(t *testing.T) {
+	mustrun.Need(t, mustrun.Root)
+	home := t.TempDir()
+	must(t, errors.Join(os.Mkdir(home+"/c", 0o755), os.Chown(home, 4711, 0), cache.Check(home+"/c", cache.Ancestors)))
+	must(t, os.Chown(home+"/c", 4711, 0))
+	if _, err := cache.Open(home+"/c", cache.Ancestors); fault.ClassOf(err) != fault.Denied {
+		t.Errorf("that user's own: %v", err)
 	}
 }

@@ -44,7 +44,8 @@ type Settings struct {
 // Site is the settings, and where they are from.
 type Site struct {
 	Settings
-	file string
+	file  string
+	ofLab setting.Path // its cache; empty: there is no lab
 }
 
 // Read combines the file in a directory, which may be missing, with the environment. lab may be empty.
@@ -54,7 +55,8 @@ func Read(configDir, lab string, getenv func(string) string) (Site, error) {
 		return s, fmt.Errorf("read configuration: %w", err)
 	}
 	if lab != "" {
-		s.Cache = setting.Path(filepath.Join(lab, LabCache))
+		s.ofLab = setting.Path(filepath.Join(lab, LabCache))
+		s.Cache = s.ofLab
 	}
 	s.Cache, s.Kernel = cmp.Or(setting.Path(getenv(EnvCache)), s.Cache), cmp.Or(setting.Path(getenv(EnvKernel)), s.Kernel)
 	return s, nil
@@ -68,6 +70,9 @@ func (s Site) CacheDir() (string, error) {
 	}
 	return typed.Abs(string(s.Cache))
 }
+
+// HasCacheOfLab reports whether the cache is that of a lab.
+func (s Site) HasCacheOfLab() bool { return s.ofLab != "" && s.Cache == s.ofLab }
 
 // OpenKernel reads the site's kernel, or else this machine's own.
 func (s Site) OpenKernel() (*kernel.Kernel, error) {
