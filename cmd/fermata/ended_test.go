@@ -52,7 +52,8 @@ func TestShutdown_AsksNoGuestUnlessItCanAskAll(t *testing.T) {
 		s.Edit = func(c *api.Cluster) {
 			c.SpecYaml = []byte("{name: demo, guests: [{name: a, memory: 1GiB, kernel: /k}]}")
 		}
-		if r := fermata(t, s, strings.Fields(line)...); r.status == 0 || !strings.Contains(r.stderr, says) || harmOf(s) != "" {
+		r := fermata(t, s, strings.Fields(line)...)
+		if r.status == 0 || !strings.Contains(r.stderr, says) || harmOf(s) != "" {
 			t.Errorf("%s: %+v after the requests %q", line, r, harmOf(s))
 		}
 	}

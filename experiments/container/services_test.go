@@ -100,7 +100,8 @@ func newShop(t *testing.T) *shop {
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.Tools, mustrun.Root)
 	s := &shop{T: t}
 	var images []any
-	for _, service := range []containers.Service{containers.PostgreSQL(), containers.Nginx(""), containers.Nginx("nginx")} {
+	services := []containers.Service{containers.PostgreSQL(), containers.Nginx(""), containers.Nginx("nginx")}
+	for _, service := range services {
 		image, err := service.Image(t.Context(), mustrun.GuestDir(t))
 		s.must(err)
 		images = append(images, image)

@@ -60,7 +60,8 @@ func Watching(ctx context.Context, op api.OperatorClient, cluster string, hopele
 	if ended == nil || ctx.Err() != nil {
 		return err
 	}
-	hint := "see fermata cluster console " + cluster + " " + ended.GetName() + ", and then fermata rollback or fermata down"
+	hint := "see fermata cluster console " + cluster + " " + ended.GetName() +
+		", and then fermata rollback or fermata down"
 	if _, g := (Guest{Cluster: cluster, Name: ended.GetName()}).specified(c); g.CloudInit != nil &&
 		g.CloudInit.User == plan.Login {
 		hint = "a container ends with its program, unless that is one such as sleep infinity; " + hint

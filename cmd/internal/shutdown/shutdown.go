@@ -177,7 +177,7 @@ func (r Request) powerOff(ctx context.Context, op api.OperatorClient, guests *[]
 	return wait.Until(ctx, poll, func() (bool, error) { return r.strikeOff(ctx, op, guests) })
 }
 
-// logIn returns a session for each guest, so that none shuts down unless all can be asked. After an error, some are nil.
+// logIn returns a session for each guest, so that none shuts down unless all can be asked. On error, some are nil.
 func (r Request) logIn(ctx context.Context, op api.OperatorClient, guests []string) ([]*access.Session, error) {
 	sessions := make([]*access.Session, len(guests))
 	var logins errgroup.Group

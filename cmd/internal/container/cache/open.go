@@ -68,8 +68,8 @@ func Holding(path string) (Cache, error) {
 	return Open(shared, Ancestors)
 }
 
-// remake makes a missing directory only below one of this user's, because that of a site has to be root's. Root makes no
-// more than one, and none in an empty directory, because a file system may not be mounted there.
+// remake makes a missing directory only below one of this user's, because that of a site has to be root's. Root makes
+// no more than one, and none in an empty directory, because a file system may not be mounted there.
 func remake(dir string) error {
 	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -47,7 +47,8 @@ func TestGet_KeepsTheStopSignalBesideTheDescription(t *testing.T) {
 		return e
 	}
 	dir := filepath.Dir(want("at first", "SIGINT").Path)
-	if description, err := os.ReadFile(dir + "/image.json"); err != nil || strings.Contains(string(description), "SIGINT") {
+	description, err := os.ReadFile(dir + "/image.json")
+	if err != nil || strings.Contains(string(description), "SIGINT") {
 		t.Errorf("older releases choose another path than %s does; %v", description, err)
 	}
 	must(t, os.Remove(dir+"/stop-signal"))
