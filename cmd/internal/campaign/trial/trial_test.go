@@ -15,8 +15,8 @@ import (
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/trial"
-	"fermata/cmd/internal/operatortest"
 	"fermata/cmd/internal/container/plan"
+	"fermata/cmd/internal/operatortest"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait/waittest"
