@@ -3,6 +3,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -42,16 +43,17 @@ var programs = map[string]entry{
 
 // subcommands are chosen by the first argument.
 var subcommands = map[string]entry{
-	plan.DataArgument:     {run: plain(printData), anywhere: true},
-	plan.ExecArgument:     {run: become},
-	environ.PrintArgument: {run: environ.Print},
-	launch.EnterArgument:  {run: launch.Enter},
-	plan.LaunchArgument:   {run: launch.Main},
-	plan.PrepareArgument:  {run: plain(launch.Prepare)},
-	share.Command:         {run: plain(guest.Main), anywhere: true},
-	srun.NodeArgument:     {run: plain(srun.Node)},
-	srun.RankArgument:     {run: plain(srun.Rank)},
-	sshd.FilesArgument:    {run: plain(func([]string) error { return sshd.ServeFiles() })},
+	plan.DataArgument:         {run: plain(printData), anywhere: true},
+	plan.ExecArgument:         {run: become},
+	environ.PrintArgument:     {run: environ.Print},
+	environ.RunscriptArgument: {run: becomeEntryPoint},
+	launch.EnterArgument:      {run: launch.Enter},
+	plan.LaunchArgument:       {run: launch.Main},
+	plan.PrepareArgument:      {run: plain(launch.Prepare)},
+	share.Command:             {run: plain(guest.Main), anywhere: true},
+	srun.NodeArgument:         {run: plain(srun.Node)},
+	srun.RankArgument:         {run: plain(srun.Rank)},
+	sshd.FilesArgument:        {run: plain(func([]string) error { return sshd.ServeFiles() })},
 }
 
 func main() {
@@ -111,6 +113,14 @@ func shutdown(name string, request syscall.Signal) func([]string) error {
 func become(args []string) int {
 	err := launch.Become(args, os.Environ())
 	return fail(process.StatusOf(err), err)
+}
+
+func becomeEntryPoint(args []string) int {
+	command, err := environ.OfRunscript(context.Background(), args)
+	if err != nil {
+		return fail(1, err)
+	}
+	return become(command)
 }
 
 func fail(status int, err error) int {

@@ -58,9 +58,9 @@ func compareWithGuest(t *testing.T, image, program string, want map[string]strin
 		"/dev/shm/describe", "/", "/dev", "/proc", "/sys", "/.fermata"))
 
 	want = maps.Clone(want)
-	// These are the home, the working directory, a shell, the names, and the mounts.
+	// These are the working directory, a shell, the names, and the mounts.
 	for _, added := range []string{
-		"/root", "/w", "/bin", "/bin/sh", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/etc/mtab",
+		"/w", "/bin", "/bin/sh", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf", "/etc/mtab",
 	} {
 		want[strconv.Quote(added)] = got[strconv.Quote(added)]
 	}

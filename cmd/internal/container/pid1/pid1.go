@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/cmd/internal/container/pid1/agent"
+	"fermata/cmd/internal/container/pid1/environ"
 	"fermata/cmd/internal/container/pid1/process"
 	"fermata/cmd/internal/container/pid1/sshd"
 	"fermata/cmd/internal/container/plan"
@@ -126,8 +127,11 @@ func (g *guest) boot() outcome {
 	if err != nil {
 		return outcome{notSetUp, err.Error()}
 	}
-	if len(g.Command) > 0 {
-		if g.program, err = g.start(g.users.ofProgram(), true, g.Command...); err != nil {
+	if command := g.Command; len(command) > 0 {
+		if environ.IsDockerRunscript(command[0]) {
+			command = append([]string{plan.Init, environ.RunscriptArgument}, command...)
+		}
+		if g.program, err = g.start(g.users.ofProgram(), true, command...); err != nil {
 			return outcome{process.StatusOf(err), err.Error()}
 		}
 	}

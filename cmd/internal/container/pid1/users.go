@@ -41,6 +41,9 @@ func (u users) ofLogin(name string) (id process.Identity, err error) {
 		}
 	}
 	id = id.With("HOME=" + id.Home)
+	if id.Getenv("APPTAINER_COMMAND") == "run" { // that was the entry point
+		id = id.With("APPTAINER_COMMAND=exec")
+	}
 	if (id.Dir == "" || id.Dir == "/") && isDirectory(id.Home) {
 		id.Dir = id.Home
 	}
@@ -61,7 +64,7 @@ func (g *guest) findUsers(s seed) (u users, _ error) {
 	if !slices.Contains(id.Groups, id.GID) { // so that a setgid program cannot shed it (CVE-2022-36109)
 		id.Groups = slices.Insert(id.Groups, 0, id.GID)
 	}
-	if id.Home == "" && id.UID == 0 {
+	if id.Home == "" && id.UID == 0 && g.Environment.Apptainer { // it has the home of the host's account
 		id.Home = "/root"
 	}
 	owns := g.Use.HasCommand()
@@ -78,7 +81,9 @@ func (g *guest) findUsers(s seed) (u users, _ error) {
 	unusable := !filepath.IsAbs(id.Home) || makeFor(id, id.Home, owns) != nil || !isDirectory(id.Home)
 	if g.Use == plan.Exec {
 		u.loginHome = share.Base + "/home" // which no bind can hide
-	} else if owns && (unusable || id.Home == "/" && id.UID != 0) {
+	} else if owns && id.Home == "/" && id.UID == 0 {
+		u.loginHome = "/root"
+	} else if owns && (unusable || id.Home == "/") {
 		u.loginHome = "/home/" + plan.Login
 	}
 	if u.loginHome != id.Home {

@@ -74,7 +74,7 @@ func (r Recipe) Make(ctx context.Context, stdout, stderr io.Writer) (v surroundi
 func (r Recipe) asApptainer(ctx context.Context, v surroundings.Variables, stdout, stderr io.Writer) (
 	_ surroundings.Variables, err error,
 ) {
-	v["HOME"], v["APPTAINER_COMMAND"] = r.Home, r.Action
+	v["HOME"], v["APPTAINER_COMMAND"], v["APPTAINER_APPNAME"] = r.Home, r.Action, ""
 	for _, prefix := range []string{"APPTAINER_", "SINGULARITY_"} {
 		v[prefix+"CONTAINER"], v[prefix+"NAME"] = r.Source, filepath.Base(r.Source)
 		v[prefix+"ENVIRONMENT"] = scriptDir + "/91-environment.sh"
