@@ -81,9 +81,6 @@ func judge(i image, w way, got answer, err error) []string {
 	if err := errors.Join(err, readErr); err != nil {
 		return strings.Split(err.Error(), "\n")
 	}
-	if len(all[w.question(i)]) == 0 { // the real run-time refuses the image, so it is enough that the probe has run
-		return nil
-	}
 	want, _ := expected(i, w, all, got)
 	return contrast(got, want)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"maps"
 	"path"
 	"regexp"
@@ -50,12 +51,12 @@ func (c comparison) add(patterns ...string) {
 	}
 }
 
-// moveTo wants another directory.
-func (c comparison) moveTo(dir, access string) {
+// moveTo wants a directory that is a home or in it.
+func (c comparison) moveTo(home, below, access string) {
 	if c.want["env.PWD"] != "" {
-		c.setText("env.PWD", dir)
+		c.setText("env.PWD", home+below)
 	}
-	c.setText("dir", dir)
+	c.setText("dir", cmp.Or(c.home, home)+below)
 	c.want["dir.access"] = access
 }
 
@@ -101,7 +102,10 @@ var differences = []difference{
 			maps.Copy(c.want, answer{"limit.nofile": "65536 1048576", "limit.memlock": "-1 -1", "limit.core": "0 -1"})
 		}
 	}},
-	{"The home exists.", func(c comparison) { c.change("home", "missing", "writable") }},
+	{"The home and `/tmp` exist.", func(c comparison) {
+		c.change("home", "missing", "writable")
+		c.change("/tmp", "missing", "writable")
+	}},
 	{"The user can write to more directories.", func(c comparison) {
 		ownsBoth := c.is(jobCommand, jobSrun, jobSSH)
 		if ownsBoth && c.text("env.HOME") != "/" {
@@ -115,12 +119,19 @@ var differences = []difference{
 		if c.text("dir") != "/" && !c.is(runSSH) {
 			return
 		}
-		home := c.text("env.HOME")
+		home, access := c.text("env.HOME"), c.want["home"]
+		if home == "/" && c.is(jobCommand, jobSrun, jobSSH) {
+			if home, access = "/home/container", "writable"; c.want["user"] == "0 0" {
+				home = "/root"
+			}
+		}
 		switch {
-		case c.is(upExec, jobSSH, runSSH):
-			c.moveTo(home, c.want["home"])
+		case c.is(jobSSH): // its PWD has no link
+			c.moveTo(cmp.Or(c.home, home), "", access)
+		case c.is(upExec, runSSH):
+			c.moveTo(home, "", access)
 		case c.is(jobCommand, jobSrun):
-			c.moveTo(home+"/job", "writable")
+			c.moveTo(home, "/job", "writable")
 		}
 	}},
 	{"The guest is the host.", func(c comparison) {
@@ -130,8 +141,9 @@ var differences = []difference{
 			for _, name := range []string{"APPTAINER_BIND", "SINGULARITY_BIND", "USER_PATH"} {
 				delete(c.want, "env."+name)
 			}
-		} else {
-			c.change("/tmp", "missing", "writable")
+		}
+		if c.asUser() {
+			c.change("user.name", "none", "nobody")
 		}
 	}},
 	{"`fermata run` keeps all variables of an OCI image.", func(c comparison) {
@@ -150,6 +162,9 @@ var differences = []difference{
 // expected returns the answer that Fermata must give, and the titles of the differences that have changed it.
 func expected(i image, w way, all record, got answer) (want answer, used []string) {
 	c := comparison{image: i, way: w, all: all, got: got, want: maps.Clone(all[w.question(i)])}
+	if len(c.want) == 0 { // the real run-time refuses the image, so it is enough that the probe has run
+		return got, nil
+	}
 	for _, d := range differences {
 		before := maps.Clone(c.want)
 		if d.apply(c); !maps.Equal(before, c.want) {

@@ -20,6 +20,7 @@ var files embed.FS
 type image struct {
 	name       string
 	shell, app string
+	home       string     // where HOME leads, if that is a link
 	config     *v1.Config // nil: a SIF that is made without Apptainer
 	definition string
 	setup      string
@@ -53,6 +54,8 @@ func readImage(file string) (image, error) {
 		switch key, value, _ := strings.Cut(strings.TrimSpace(line), ": "); key {
 		case "Shell":
 			i.shell = value
+		case "Home":
+			i.home = value
 		case "App":
 			i.app = value
 		}
