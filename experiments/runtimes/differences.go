@@ -53,10 +53,10 @@ func (c comparison) add(patterns ...string) {
 
 // moveTo wants a directory that is a home or in it.
 func (c comparison) moveTo(home, below, access string) {
-	if c.want["env.PWD"] != "" {
-		c.setText("env.PWD", home+below)
-	}
 	c.setText("dir", cmp.Or(c.home, home)+below)
+	if c.want["env.PWD"] != "" {
+		c.want["env.PWD"] = c.want["dir"]
+	}
 	c.want["dir.access"] = access
 }
 
@@ -126,9 +126,7 @@ var differences = []difference{
 			}
 		}
 		switch {
-		case c.is(jobSSH): // its PWD has no link
-			c.moveTo(cmp.Or(c.home, home), "", access)
-		case c.is(upExec, runSSH):
+		case c.is(upExec, jobSSH, runSSH):
 			c.moveTo(home, "", access)
 		case c.is(jobCommand, jobSrun):
 			c.moveTo(home, "/job", "writable")
