@@ -26,7 +26,11 @@ type users struct {
 	loginHome string           // of that user's logins, where a job keeps its state
 }
 
-func (u users) ofProgram() process.Identity { return u.own.In(cmp.Or(u.own.Dir, "/")) }
+func (u users) ofProgram() process.Identity {
+	id := u.own
+	id.Dir = cmp.Or(id.Dir, "/")
+	return id
+}
 
 // ofLogin returns the identity for the name of a login.
 func (u users) ofLogin(name string) (id process.Identity, err error) {
@@ -45,9 +49,10 @@ func (u users) ofLogin(name string) (id process.Identity, err error) {
 		id = id.With("APPTAINER_COMMAND=exec")
 	}
 	if (id.Dir == "" || id.Dir == "/") && isDirectory(id.Home) {
-		id.Dir = id.Home
+		return id.In(id.Home), nil
 	}
-	return id.In(cmp.Or(id.Dir, "/")), nil
+	id.Dir = cmp.Or(id.Dir, "/")
+	return id, nil
 }
 
 func isDirectory(path string) bool {
