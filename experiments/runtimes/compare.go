@@ -33,6 +33,9 @@ func (w workshop) compare(ctx context.Context, images []image, wanted map[trial]
 	var mu sync.Mutex
 	equal := 0 // guarded by mu, like out
 	b := bench{w, user, wanted, func(i image, way way, got answer, err error) {
+		if ctx.Err() != nil { // then the trial was cut short
+			return
+		}
 		wrong := judge(i, way, got, err)
 		mu.Lock()
 		defer mu.Unlock()
