@@ -97,6 +97,12 @@ var differences = []difference{
 			c.want["fd.0"] = "pipe"
 		}
 	}},
+	{"`ssh` leaves out `OLDPWD` and `SHLVL`.", func(c comparison) {
+		if c.is(jobSSH, runSSH) {
+			delete(c.want, "env.OLDPWD")
+			delete(c.want, "env.SHLVL")
+		}
+	}},
 	{"The limits are those of a compute node.", func(c comparison) {
 		if !c.asUser() {
 			maps.Copy(c.want, answer{"limit.nofile": "65536 1048576", "limit.memlock": "-1 -1", "limit.core": "0 -1"})
