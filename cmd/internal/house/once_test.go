@@ -21,6 +21,7 @@ var saidOnce = []struct {
 	{"", `"/proc/([^"]*/)?mount(s|info)"|/etc/mtab`, "github.com/moby/sys/mountinfo", map[string]string{
 		"vmm/qemu/blockdev/storage.go":               "gives the table of another process to the library",
 		"cmd/internal/container/pid1/conventions.go": "makes the link for other programs",
+		"experiments/runtimes/differences.go":        "names a fact that the probe prints",
 	}},
 	{"", `\b(os|unix|syscall)\.Rename`, "internal/atomicfile", map[string]string{
 		"internal/atomicfile/atomicfile.go":              "is the implementation",

@@ -28,12 +28,18 @@ printf '%s\n' root:x:0: nogroup:x:65534: >/etc/group
 chown 65534:65534 /site/*
 ln -s /opt/apptainer/bin/{squashfuse_ll,unsquashfs,fuse-overlayfs} /usr/bin
 
-# engines starts Docker with the limits of Debian's docker.service, and gives it and Podman the OCI images.
+# serve SOCKET COMMAND... starts a daemon with the limits of Debian's docker.service, and waits for its socket.
+serve() {
+	prlimit --nofile=1048576 --nproc=unlimited --core=unlimited "${@:2}" &>>/daemons.log &
+	until [ -S "$1" ]; do kill -0 $! || { cat /daemons.log; exit; }; sleep 1; done
+}
+
+# engines gives Podman and Docker the OCI images.
 engines() {
 	printf '[engine]\ncgroup_manager="cgroupfs"\nevents_logger="none"\n' >/etc/containers/containers.conf # no systemd
-	prlimit --nofile=1048576 --nproc=unlimited --core=unlimited dockerd --iptables=false &>/docker.log &
 	podman load --quiet --input /images/all.tar
-	until docker version &>/dev/null; do kill -0 $! || { cat /docker.log; exit; }; sleep 1; done
+	serve /run/containerd/containerd.sock containerd # Docker would wait only 15 seconds for one of its own
+	serve /var/run/docker.sock dockerd --iptables=false --containerd /run/containerd/containerd.sock
 	docker load --quiet --input /images/all.tar
 }
 
