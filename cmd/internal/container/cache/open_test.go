@@ -74,8 +74,10 @@ func TestCheck_TellsRootOfAUserWhoIsBlocked(t *testing.T) {
 	mustrun.Need(t, mustrun.Root)
 	shared := t.TempDir()
 	taken := filepath.Join(shared, "4711")
-	must(t, errors.Join(os.Mkdir(taken, 0o700), os.Chown(taken, 4711, 0), cache.Check(shared, cache.NoAncestor), os.Chown(taken, 4712, 0)))
-	if err := cache.Check(shared, cache.NoAncestor); err == nil || !strings.Contains(fault.HintOf(err), "FERMATA_CONTAINER_CACHE") {
+	must(t, errors.Join(os.Mkdir(taken, 0o700), os.Chown(taken, 4711, 0), cache.Check(shared, cache.NoAncestor)))
+	must(t, os.Chown(taken, 4712, 0))
+	err := cache.Check(shared, cache.NoAncestor)
+	if err == nil || !strings.Contains(fault.HintOf(err), "FERMATA_CONTAINER_CACHE") {
 		t.Error(err)
 	}
 }

@@ -112,7 +112,7 @@ type Plan struct {
 	Dir         string      `json:"dir"`        // empty: none
 	Command     []string    `json:"command"`    // empty: the guest only serves logins
 	RunsEntry   bool        `json:"runs_entry"` // Command begins with the image's entry point
-	Terminal    bool        `json:"terminal"`   // it has the console as its terminal, and else no input and a pipe to the console
+	Terminal    bool        `json:"terminal"`   // it has the console as its terminal, and not behind a pipe
 
 	StopSignal  int           `json:"stop_signal"`
 	StopTimeout time.Duration `json:"stop_timeout"` // until SIGKILL follows

@@ -21,8 +21,8 @@ import (
 // notSetUp is the status if the surroundings cannot be had, as with "docker run".
 const notSetUp = 125
 
-// Main takes a file with surroundings, and becomes the command that its further arguments name. Its own variables do not
-// count. It needs root only to change the user.
+// Main takes a file with surroundings, and becomes the command that its further arguments name. Its own variables do
+// not count. It needs root only to change the user.
 func Main(args []string) int {
 	if len(args) < 2 {
 		return fail(notSetUp, errors.New("usage: "+plan.LaunchArgument+" FILE COMMAND [ARGUMENT...]"))
