@@ -58,3 +58,18 @@ func TestShutdown_AsksNoGuestUnlessItCanAskAll(t *testing.T) {
 		}
 	}
 }
+
+func TestShutdown_ThatFailsSaysHowCheckpointsGoOn(t *testing.T) {
+	s := operatortest.New(t) // it has no logins
+	s.Edit = func(c *api.Cluster) {
+		c.SpecYaml = []byte(`{name: demo, networks: [{name: n, gateway: true}],
+  guests: [{name: a, memory: 1GiB, kernel: /k, cloud_init: true, nics: [{network: n}]},
+    {name: b, memory: 1GiB, kernel: /k, cloud_init: true, nics: [{network: n}]}]}`)
+		c.Schedule = &api.ScheduleStatus{Schedule: &api.CheckpointSchedule{Every: "5m", Transient: "1m"}}
+	}
+	r := fermata(t, s, "cluster", "stop", "demo", "-y", "--shutdown", "--shutdown-timeout", "1s")
+	const remedy = "have shut down; turn them on again with fermata cluster policy set demo --every 5m --transient 1m"
+	if r.status == 0 || !strings.Contains(r.stderr, remedy) {
+		t.Errorf("%+v", r)
+	}
+}

@@ -15,7 +15,7 @@ const shutdownHelp = `With --shutdown, the command first logs in to each guest a
 poweroff. A container's program then gets its stop signal. The disks are lost
 all the same, but clients elsewhere see an orderly end. Automatic checkpoints
 pause meanwhile. If a guest is not off in time, the cluster is not stopped, and
-they stay off.`
+you have to turn those checkpoints on again. The output says how.`
 
 // shutdownFlags are those of the commands that stop a cluster.
 type shutdownFlags struct {

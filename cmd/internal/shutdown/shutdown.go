@@ -72,8 +72,8 @@ func (r Request) Do(ctx context.Context, op api.OperatorClient) (err error) {
 	case err == nil:
 		return r.Stop(ctx)
 	case ctx.Err() == nil && limited.Err() != nil:
-		return fault.WithHint(fault.New(fault.Deadline, "no power-off after %s of %s, so the cluster is not stopped",
-			r.Timeout, text.Clip(strings.Join(guests, ","), 200)), without)
+		return fault.WithHint(fault.New(fault.Deadline, "%s did not power off in %s, so the cluster is not stopped",
+			text.Clip(strings.Join(guests, ","), 200), r.Timeout), without)
 	default:
 		return fault.WithHint(fmt.Errorf("the cluster is not stopped: %w", err), without)
 	}
@@ -121,19 +121,27 @@ func (r Request) pauseSchedule(ctx context.Context, op api.OperatorClient,
 	}
 	paused := proto.CloneOf(was)
 	paused.Every, paused.Transient, paused.Trickle = never, "", ""
-	r.Notice("automatic checkpoints pause until the cluster has stopped")
+	again := []string{"fermata", "cluster", "policy", "set", r.Cluster}
+	for _, flag := range [][]string{
+		{"--every", was.GetEvery()}, {"--transient", was.GetTransient()}, {"--trickle", was.GetTrickle()},
+	} {
+		if !isOff(flag[1]) {
+			again = append(again, flag...)
+		}
+	}
+	remedy := "turn them on again with " + text.Shown(text.Command(again...))
+	r.Notice("automatic checkpoints pause until the cluster has stopped; if this command ends earlier, %s", remedy)
 	_, err = op.SetSchedule(ctx, &api.SetScheduleRequest{Cluster: r.Cluster, Schedule: paused})
 	return func(safe bool) error {
 		if !safe {
-			r.Notice("automatic checkpoints stay off, because they would save guests that have shut down; turn them on "+
-				"again with fermata cluster policy set %s", r.Cluster)
+			r.Notice("automatic checkpoints stay off, also after a restart, because they would now save guests that "+
+				"have shut down; %s", remedy)
 			return nil
 		}
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), resumeBudget)
 		defer cancel()
 		if _, err := op.SetSchedule(ctx, &api.SetScheduleRequest{Cluster: r.Cluster, Schedule: was}); err != nil {
-			return fault.WithHint(fmt.Errorf("automatic checkpoints may still be off: %w", err),
-				"set them again with fermata cluster policy set")
+			return fault.WithHint(fmt.Errorf("automatic checkpoints may still be off: %w", err), remedy)
 		}
 		return nil
 	}, err
