@@ -106,6 +106,9 @@ func shutdown(name string, request syscall.Signal) func([]string) error {
 		if forced && filepath.IsAbs(os.Args[0]) && filepath.Dir(os.Args[0]) != plan.Commands {
 			return syscall.Exec(plan.BusyBox, append([]string{name}, args...), nil)
 		}
+		if os.Geteuid() != 0 {
+			return errors.New("only root may do that; log in as root@CLUSTER/GUEST")
+		}
 		return syscall.Kill(1, request)
 	}
 }

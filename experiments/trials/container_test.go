@@ -96,6 +96,7 @@ func TestContainer_IsAnOrdinaryGuest(t *testing.T) {
 		r.wantOf(g1, `echo piped | ssh -x -o BatchMode=yes g2 'cat; hostname; id -u; exit 3'`, 3, `^piped\ng2\n1234\n$`)
 		r.wantOf(g1, `ssh g2 yes >/dev/full`, 255, `no space left`)
 		r.wantOf("root@"+g1, "id -u", 0, `^0\n$`)
+		r.wantOf(g1, "true; halt", 1, `log in as root@`)
 		local := r.writeForAll("local", []byte("copied"))
 		r.must(nil, "cp", local, "trial:/tmp/")
 		r.refused(fault.Denied, []string{"permission denied"}, "cp", local, g1+":/etc/")

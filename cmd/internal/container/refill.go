@@ -109,8 +109,12 @@ func (r Refill) image(ctx context.Context, m made) (Refilled, error) {
 		}
 		failures = append(failures, fmt.Errorf("%s: %w", text.Shown(name), err))
 	}
-	return done, fault.WithHint(errors.Join(failures...), "nothing was changed; any copy of the original will do for "+
-		text.Shown(text.Command(provenance.Restore("SOURCE", m.image())...)))
+	remedy := "--from"
+	if r.Saved == nil { // it is no "container refill"
+		remedy = text.Shown(text.Command(provenance.Restore("SOURCE", m.image())...))
+	}
+	return done, fault.WithHint(errors.Join(failures...),
+		"nothing was changed; any copy of the original will do for "+remedy)
 }
 
 func (r Refill) convert(ctx context.Context, own cache.Cache, path string, description []byte, name string) error {

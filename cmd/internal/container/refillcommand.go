@@ -85,7 +85,7 @@ func RefillCommand(op *verb.Operator, repository Repository) *cobra.Command {
 // restore serves "container pull --restore", which needs neither a coordinator nor the repository.
 func restore(ctx context.Context, op *verb.Operator, name, path string) error {
 	if !filepath.IsAbs(path) || !provenance.IsCached(path) {
-		return app.Usagef("--restore: want the path that the error names, such as CACHE/UID/SHA256/root")
+		return app.Usagef("--restore: want the absolute path that the error names, such as /CACHE/UID/SHA256/root")
 	}
 	display, err := progress.New(ctx, op.Progress, op.Env.Stderr, op.Env.Terminal)
 	if err != nil {
@@ -157,6 +157,8 @@ func (t target) spec(ctx context.Context) (written []byte, err error) {
 		if newest, none := t.checkpoint(ctx); none == nil {
 			return t.specOf(ctx, newest)
 		}
+	} else if t.repository.Named() {
+		err = fault.WithHint(err, "a checkpoint, such as "+text.Shown(t.id.Cluster)+"@7, needs no coordinator")
 	}
 	return written, err
 }

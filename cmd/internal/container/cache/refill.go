@@ -46,7 +46,7 @@ func (c Cache) Whole(ctx context.Context, path string, description []byte, p sou
 }
 
 // errOther does not end a refill, because another edition of the converter may give the right bytes.
-var errOther = fault.New(fault.Mismatch, "it now has other content than the guests were made from")
+var errOther = fault.New(fault.Mismatch, "it has other content than the guests were made from")
 
 // Refill converts an image to the path that it has had, and that is not Whole. If that gives other bytes, it changes
 // nothing, and the class of the error is Mismatch.

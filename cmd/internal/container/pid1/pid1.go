@@ -97,8 +97,8 @@ func (g *guest) attend(requests, forProgram <-chan os.Signal) {
 			e := g.program.Wait()
 			o := outcome{e.Status, g.Command[0] + " " + e.String()}
 			if e.Signal == passed && (passed == unix.SIGTERM || passed == unix.SIGUSR1 || passed == unix.SIGUSR2) {
-				o.reason += "; process 1 has got that signal, perhaps from BusyBox; to shut down, run " +
-					plan.Commands + "/reboot or poweroff"
+				o.reason += "; process 1 has got that signal, perhaps from BusyBox's reboot or poweroff; " +
+					"use those in " + plan.Commands + " instead"
 			}
 			if o.status != 0 || !g.Use.HasCommand() {
 				g.end(o)
@@ -128,6 +128,9 @@ func (g *guest) boot() outcome {
 		return outcome{notSetUp, err.Error()}
 	}
 	if command := g.Command; len(command) > 0 {
+		if app := g.Environment.App; app != "" && g.RunsEntry && !process.IsProgram(command[0]) {
+			return outcome{process.NotFound, fmt.Sprintf("the app %q has no %%apprun, so it needs a command", app)}
+		}
 		if environ.IsDockerRunscript(command[0]) {
 			command = append([]string{plan.Init, environ.RunscriptArgument}, command...)
 		}

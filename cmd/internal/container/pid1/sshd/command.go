@@ -65,14 +65,23 @@ func words(line string) (all []string) {
 }
 
 // aliases returns a line that makes our BusyBox run the image's programs. It would prefer its own of the same name,
-// whatever PATH says (FEATURE_SH_STANDALONE).
+// whatever PATH says (FEATURE_SH_STANDALONE). That of an image only has to run our commands for a shutdown.
 func aliases(shell string, id process.Identity) (line string) {
-	if own, err := filepath.EvalSymlinks(shell); err != nil || own != plan.BusyBox {
+	switch own, err := filepath.EvalSymlinks(shell); {
+	case err != nil || filepath.Base(own) != filepath.Base(plan.BusyBox):
 		return ""
+	case own != plan.BusyBox:
+		for _, name := range plan.ShutdownCommands {
+			if path, err := id.Find(name); err == nil {
+				line += text.Command("alias", name+"="+text.Command(path)) + "; "
+			}
+		}
+		return line + "\n"
 	}
 	applets, _ := os.ReadDir(plan.Tools) // they are in memory
 	for _, a := range applets {
-		if path, err := id.Find(a.Name()); err == nil && filepath.Dir(path) != plan.Tools {
+		if path, err := id.Find(a.Name()); err == nil &&
+			(filepath.Dir(path) != plan.Tools || slices.Contains(plan.ShutdownCommands, a.Name())) {
 			line += text.Command("alias", a.Name()+"="+text.Command(path)) + "; "
 		}
 	}
