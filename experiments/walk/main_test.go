@@ -76,6 +76,7 @@ func TestLong_Walk_Container(t *testing.T) {
 	cfg := prepared(t, "-seed", containerSeed).nth(0)
 	cfg.Script = []plan.Move{
 		{Step: "replace-image", Seed: 1}, {Step: "lose-image"}, {Step: "purge-cache"}, {Step: "login"},
+		{Step: "reboot", Seed: 3}, // through a login
 	}
 	cfg.Settings.Hooks = true
 	out, err := walkSeed(t.Context(), cfg, t.Output())

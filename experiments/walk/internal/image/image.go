@@ -55,6 +55,7 @@ func Write(ctx context.Context, dir, program string, edition int) (err error) {
 	}
 	return containers.Write(ctx, dir, v1.Config{
 		Entrypoint: []string{content.Program}, Env: []string{fmt.Sprint(content.EditionVariable, "=", edition)},
+		StopSignal: "SIGUSR1",
 	}, trees...)
 }
 

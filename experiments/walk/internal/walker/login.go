@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 
+	"fermata/experiments/walk/internal/image/content"
 	"fermata/experiments/walk/internal/model"
 )
 
@@ -68,7 +69,8 @@ func (a *act) login() error {
 	})
 }
 
-// shutDownAndBoot reboots a guest through a login. It must keep a file that nobody has synced.
+// shutDownAndBoot reboots a guest through a login. It must keep a file that nobody has synced, and its program must
+// get the stop signal of the image.
 func (a *act) shutDownAndBoot(victim string) error {
 	fetch, err := a.deliver(victim)
 	if err != nil {
@@ -77,5 +79,8 @@ func (a *act) shutDownAndBoot(victim string) error {
 	if err := a.rebootWith(victim, ""); err != nil {
 		return err
 	}
-	return fetch()
+	if err := fetch(); err != nil {
+		return err
+	}
+	return a.run("exec %s/%s -- rm %s", a.cluster, victim, content.Stopped)
 }

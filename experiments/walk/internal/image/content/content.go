@@ -17,6 +17,7 @@ const (
 	Hidden  = "/fixed/hidden"  // an upper layer deletes it
 	Doomed  = "/state/doomed"  // the program deletes it
 	Ready   = "/dev/shm/ready" // the program makes it when it has begun to read the console
+	Stopped = "/stopped"       // the program makes it at its stop signal
 )
 
 // Sizes. A power cut may tear anything larger than a sector.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/signal"
 	"strconv"
 	"time"
 
@@ -35,6 +36,13 @@ type program struct {
 }
 
 func main() {
+	stop := make(chan os.Signal, 1)
+	signal.Notify(stop, unix.SIGUSR1)
+	go func() {
+		<-stop
+		_ = os.WriteFile(content.Stopped, nil, 0o644) // the walk misses it
+		os.Exit(0)
+	}()
 	p, err := start(os.Args[1:])
 	if err == nil {
 		err = p.run()
