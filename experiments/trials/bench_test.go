@@ -96,7 +96,8 @@ func (r *rig) benchUntil(step, size string) *exec.Cmd {
 	return nil
 }
 
-func TestBench_MeasuresAllAndLeavesNothing(t *testing.T) {
+// It takes about 1 minute.
+func TestLong_Bench_MeasuresAllAndLeavesNothing(t *testing.T) {
 	r := newRig(t, 2)
 	r.start()
 	r.wantMeasured(r.bench("--size", "16MiB", "--rounds", "1"), 1)

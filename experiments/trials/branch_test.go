@@ -47,9 +47,9 @@ func (r *rig) exchanging(budget time.Duration) {
 	}
 }
 
-// TestBranch_SharesMemoryWithItsSibling starts two branches of one checkpoint on the same nodes. Their guests check
-// every page that they write, so they would notice a write of the other.
-func TestBranch_SharesMemoryWithItsSibling(t *testing.T) {
+// TestLong_Branch_SharesMemoryWithItsSibling starts two branches of one checkpoint on the same nodes. Their guests
+// check every page that they write, so they would notice a write of the other. It takes about 1 minute.
+func TestLong_Branch_SharesMemoryWithItsSibling(t *testing.T) {
 	r := newRestoreRig(t)
 	from := r.checkpoint("--mode", "live").ID
 	generations := map[string]bool{r.machine("g1").Fingerprint.GenerationID: true}

@@ -65,9 +65,9 @@ func (r *rig) addDisks(records int) {
 	r.extra = diskOn(base)
 }
 
-// TestDisks_AgreeWithMemory takes checkpoints of a guest that writes to its disk, and goes back to
-// each of them. The disk must hold what the guest remembers.
-func TestDisks_AgreeWithMemory(t *testing.T) {
+// TestLong_Disks_AgreeWithMemory takes checkpoints of a guest that writes to its disk, and goes back to
+// each of them. The disk must hold what the guest remembers. It takes about 1 minute.
+func TestLong_Disks_AgreeWithMemory(t *testing.T) {
 	const records = 512
 	r := newRig(t, 1)
 	r.app = recordingDisk()
