@@ -166,5 +166,5 @@ func TestLong_Container_JobRunsTheImagesProgram(t *testing.T) {
 	})))
 	j.check(os.Chmod(image, 0o644))
 	_, _, end := j.begin("--memory", "128MiB", "--container", image, "--", "sort")
-	end(143, "^own sort of sif$", "fermata-init: .*conda: not found")
+	end(143, "^own sort of sif$", `fermata-init: "conda": .*not found`)
 }
