@@ -46,7 +46,10 @@ func TestCheckpoint_ReportsAndIsListedTheSame(t *testing.T) {
 		if shown.GetUniqueBytes() != coordinatortest.UniqueBytes(3) {
 			t.Errorf("the checkpoint is shown with %d distinct bytes, want %d", shown.GetUniqueBytes(), coordinatortest.UniqueBytes(3))
 		}
-		shown.UniqueBytes = 0
+		if !bytes.Contains(shown.GetSpecYaml(), []byte("name: web")) {
+			t.Errorf("the checkpoint is shown with the specification %q", shown.GetSpecYaml())
+		}
+		shown.UniqueBytes, shown.SpecYaml = 0, nil
 		if diff := cmp.Diff(done, shown, protocmp.Transform()); diff != "" {
 			t.Errorf("shown again (-taken +shown):\n%s", diff)
 		}
