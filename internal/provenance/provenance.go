@@ -1,4 +1,4 @@
-// Package provenance lets the guest of a container tell what it was made from, so that errors can name the remedy when
+// Package provenance records what the guest of a container was made from, so that errors can name the remedy when
 // a purge has taken its files from the cache.
 //
 // The record travels in the guest's user data for cloud-init, which the init of a container does not read. Daemons of

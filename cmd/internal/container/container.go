@@ -30,7 +30,6 @@ import (
 	"fermata/cmd/internal/setting"
 	"fermata/cmd/internal/share"
 	"fermata/cmd/internal/verb"
-	"fermata/protocol/api"
 	"fermata/protocol/text"
 )
 
@@ -146,7 +145,7 @@ func pull(ctx context.Context, op *verb.Operator, own cache.Cache, name string) 
 	announce := sync.OnceFunc(func() { op.Env.Notice("putting %s into the cache", text.Shown(name)) })
 	e, err = own.Get(ctx, image, func(step string, done, total int64) {
 		announce()
-		display.Event(&api.Event{Step: step, DoneBytes: uint64(done), TotalBytes: uint64(total)})
+		onto(display)(step, done, total)
 	}, func() { op.Env.Notice("waiting for another command, which converts the same image") })
 	if err == nil {
 		display.Done()

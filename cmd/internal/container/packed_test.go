@@ -9,9 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
-	"golang.org/x/sys/unix"
-
 	"fermata/cmd/internal/container/imagetest"
 	"fermata/protocol/mustrun"
 )
@@ -35,7 +32,7 @@ func TestPull_PacksSmallFiles(t *testing.T) {
 		}
 		small = append(small, e)
 	}
-	l, dir, mounted := imagetest.NewLayout(t), t.TempDir(), t.TempDir()
+	l := imagetest.NewLayout(t)
 	l.Add("v1", append([][]imagetest.Entry{small}, all...)...)
 	path, err := pull(t, l.Dir)
 	must(t, err)
@@ -43,12 +40,5 @@ func TestPull_PacksSmallFiles(t *testing.T) {
 		t.Errorf("it is not packed: %+v, %v", info, err)
 	}
 	run(t, "fsck.erofs", "--extract", path)
-	run(t, "mount", "-t", "erofs", "-o", "loop,ro", path, mounted)
-	t.Cleanup(func() { must(t, unix.Unmount(mounted, 0)) })
-	run(t, "umoci", "unpack", "--image", l.Dir+":v1", dir+"/bundle")
-	program := build(t, "fermata/cmd/internal/container/imagetest/describe", dir)
-	unpacked := describe(t, program, dir+"/bundle/rootfs")
-	if differences := cmp.Diff(unpacked, describe(t, program, mounted)); differences != "" || len(unpacked) < 17_000 {
-		t.Errorf("-umoci +Fermata, of %d files:\n%.3000s", len(unpacked), differences)
-	}
+	compareWithUmoci(t, l.Dir+":v1", path, 17_000)
 }

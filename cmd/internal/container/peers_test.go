@@ -152,17 +152,24 @@ func TestPull_AgreesWithUmoci(t *testing.T) {
 		}
 	}
 
-	mounted := t.TempDir()
-	run(t, "mount", "-t", "erofs", "-o", "loop,ro", path, mounted)
-	t.Cleanup(func() { must(t, unix.Unmount(mounted, 0)) })
-	run(t, "umoci", "unpack", "--image", l.Dir+":v1", dir+"/bundle")
-	program := build(t, "fermata/cmd/internal/container/imagetest/describe", dir)
-	unpacked := describe(t, program, dir+"/bundle/rootfs")
-	if differences := cmp.Diff(unpacked, describe(t, program, mounted)); differences != "" || len(unpacked) < 600 {
-		t.Errorf("-umoci +Fermata, of %d files:\n%s", len(unpacked), differences)
-	}
+	program, unpacked := compareWithUmoci(t, l.Dir+":v1", path, 600)
 	t.Run("in a guest", func(t *testing.T) {
 		skopeo("login", "--tls-verify=false", "--authfile", dir+"/config.json", "-u", "alice", "-p", "secret", registry)
 		compareWithGuest(t, remote, program, unpacked)
 	})
+}
+
+// compareWithUmoci wants the same tree in a file system as umoci makes of an image, with at least so many files. It
+// returns the program that describes trees, and its description of umoci's.
+func compareWithUmoci(t *testing.T, image, path string, atLeast int) (program string, unpacked map[string]string) {
+	dir, mounted := t.TempDir(), t.TempDir()
+	run(t, "mount", "-t", "erofs", "-o", "loop,ro", path, mounted)
+	t.Cleanup(func() { must(t, unix.Unmount(mounted, 0)) })
+	run(t, "umoci", "unpack", "--image", image, dir+"/bundle")
+	program = build(t, "fermata/cmd/internal/container/imagetest/describe", dir)
+	unpacked = describe(t, program, dir+"/bundle/rootfs")
+	if differences := cmp.Diff(unpacked, describe(t, program, mounted)); differences != "" || len(unpacked) < atLeast {
+		t.Errorf("-umoci +Fermata, of %d files:\n%.3000s", len(unpacked), differences)
+	}
+	return program, unpacked
 }

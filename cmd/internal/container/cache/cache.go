@@ -62,7 +62,7 @@ type Entry struct {
 	StopSignal string `json:"-"`
 	// SignalUnknown says why neither the cache nor the source could tell StopSignal.
 	SignalUnknown error `json:"-"`
-	// Unreviewed says why the layers could not tell whether an older release has left out files.
+	// Unreviewed is the error that kept Get from checking an older release's entry for missing files.
 	Unreviewed error `json:"-"`
 }
 

@@ -10,8 +10,8 @@ import (
 	"fermata/protocol/fault"
 )
 
-// completeFile marks an entry that lacks no file. Without it, the entry may be of the edition rootfs.First, and only
-// the layers can tell whether that is wrong.
+// completeFile marks an entry that lacks no file. Without it, the entry may be of the edition rootfs.First, and review
+// has to read the layers to find out whether files are missing.
 const completeFile = "complete"
 
 func isComplete(e Entry) bool {

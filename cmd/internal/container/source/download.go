@@ -177,7 +177,7 @@ func startOf(answer *http.Response, asked int64) (first int64, usable bool) {
 	return 0, true
 }
 
-// Close implements io.Closer. It has no error to tell, because what is kept is checked when it is used.
+// Close implements io.Closer. It returns no error, because the next reader verifies the kept file.
 func (d *download) Close() error {
 	if d.stream != nil {
 		_ = d.stream.Close()

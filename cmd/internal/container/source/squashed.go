@@ -58,7 +58,7 @@ func counted(ctx context.Context, from io.Reader, step string, total int64, p Pr
 	}}
 }
 
-// countedAt tells how much is read, up to the size of the file.
+// countedAt reports how many bytes have been read, up to the size of the file.
 type countedAt struct {
 	from         io.ReaderAt
 	tell         func(bytes int)
