@@ -27,7 +27,7 @@ type result struct {
 func fermata(t *testing.T, server *operatortest.Server, args ...string) result {
 	t.Helper()
 	if server != nil {
-		args = append([]string{"--coordinator", server.Address, "--plaintext"}, args...)
+		args = append(server.Flags(), args...)
 	}
 	var stdout, stderr bytes.Buffer
 	status := app.Main(run, args, &stdout, &stderr)

@@ -49,7 +49,7 @@ func program(t *testing.T, name string, args ...string) *exec.Cmd {
 }
 
 func asProcess(t *testing.T, s *operatortest.Server, args ...string) *exec.Cmd {
-	return program(t, os.Args[0], append([]string{"--coordinator", s.Address, "--plaintext"}, args...)...)
+	return program(t, os.Args[0], append(s.Flags(), args...)...)
 }
 
 // begin starts cmd. It returns its standard output, and a function that waits for its end.

@@ -23,7 +23,7 @@ func TestMessages(t *testing.T) {
 	t.Setenv("FERMATA_COORDINATOR", "")
 	repository := testRepository(t)
 	server := operatortest.New(t)
-	here := []string{"--coordinator", server.Address, "--plaintext"}
+	here := server.Flags()
 	file := func(text string) string {
 		path := filepath.Join(t.TempDir(), "daemon.yaml")
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -103,7 +103,7 @@ func asked(t *testing.T, server *operatortest.Server, answer string, args ...str
 	t.Helper()
 	var out, complaints bytes.Buffer
 	err = run(context.Background(), &app.Env{
-		Args: append([]string{"--coordinator", server.Address, "--plaintext"}, args...), Asks: true,
+		Args: append(server.Flags(), args...), Asks: true,
 		Stdin: strings.NewReader(answer), Stdout: &out, Stderr: &complaints, Getenv: func(string) string { return "" },
 	})
 	return complaints.String(), err

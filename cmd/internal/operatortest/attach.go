@@ -74,6 +74,18 @@ func (g *Guests) Refuse(guest string, n int) {
 	g.refusals[guest] = n
 }
 
+// revive shows the guests of c as running that have been logged in to, and are not refusing. Otherwise a command that
+// watches a guest while it waits for it would take it for dead, or not, by the order of two calls.
+func (g *Guests) revive(c *api.Cluster) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, guest := range c.GetGuests() {
+		if g.refusals[guest.GetName()] < 0 {
+			guest.State = api.GuestState_GUEST_STATE_RUNNING
+		}
+	}
+}
+
 // RollBack ends all connections, as a rollback does.
 func (g *Guests) RollBack() {
 	g.mu.Lock()

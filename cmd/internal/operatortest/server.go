@@ -93,6 +93,14 @@ func (s *Server) Serve(t testing.TB, listener net.Listener, opts ...grpc.ServerO
 	})
 }
 
+// Flags returns the flags with which a command reaches the server. The server sees all fields that were set before: the
+// race detector knows of no order between the two ends of a socket.
+func (s *Server) Flags() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return []string{"--coordinator", s.Address, "--plaintext"}
+}
+
 // Requests returns all requests in the order of their arrival.
 func (s *Server) Requests() []proto.Message {
 	s.mu.Lock()
@@ -113,6 +121,9 @@ func (s *Server) note(m proto.Message) error {
 func (s *Server) cluster(name string) (*api.Cluster, error) {
 	for _, c := range Clusters() {
 		if c.GetName() == name {
+			if guests := s.guests.Load(); guests != nil {
+				guests.revive(c)
+			}
 			if s.Edit != nil {
 				s.Edit(c)
 			}
