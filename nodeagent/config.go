@@ -126,6 +126,9 @@ type Config struct {
 	// DestroyOn destroys the node's guests when the context of Run ends with this cause; it is
 	// meant for labs. Otherwise guests outlive their agent, and the next agent recovers them.
 	DestroyOn error
+	// Mortal makes the guests and all other processes of the agent end with it, even if it is killed. It is for an agent
+	// that has no successor, such as one that a job has started.
+	Mortal bool
 
 	Version string       // version of the program, shown by node show
 	Logger  hclog.Logger // default: discard the log

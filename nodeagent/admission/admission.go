@@ -92,11 +92,11 @@ func (d Dir) Admit(j Job, node *identity.Identity) error {
 	if err != nil {
 		return err
 	}
-	err = errors.Join(anchor.Chown(int(j.UID), int(j.GID)), anchor.Close(), j.write(identity.CACertFile, authority, 0o644, 0), j.certify(node))
+	err = errors.Join(anchor.Chown(int(j.UID), int(j.GID)), anchor.Close(), j.write(identity.CACertFile, authority, 0o644, writer), j.certify(node))
 	if err != nil {
 		return err
 	}
-	return j.write(recordFile, record, 0o644, 0)
+	return j.write(recordFile, record, 0o644, writer)
 }
 
 func (j Job) certify(node *identity.Identity) error {
@@ -104,7 +104,7 @@ func (j Job) certify(node *identity.Identity) error {
 	if err != nil {
 		return err
 	}
-	return j.write(certificateFile, certificate, 0o400, j.UID)
+	return j.write(certificateFile, certificate, 0o400, int(j.UID))
 }
 
 // Renew replaces the job's certificate if half of its time has passed.
@@ -116,11 +116,14 @@ func (j Job) Renew(node *identity.Identity) error {
 	return errors.Join(err, j.certify(node))
 }
 
+// writer is the owner that leaves a file to the user who writes it (chown(2)).
+const writer = -1
+
 // write replaces a file atomically.
-func (j Job) write(name string, data []byte, mode fs.FileMode, owner uint32) error {
+func (j Job) write(name string, data []byte, mode fs.FileMode, owner int) error {
 	return atomicfile.Fill(j.path(name), atomicfile.Options{}, func(f *os.File) error {
 		_, err := f.Write(data)
-		return errors.Join(err, f.Chmod(mode), f.Chown(int(owner), -1))
+		return errors.Join(err, f.Chmod(mode), f.Chown(owner, -1))
 	})
 }
 

@@ -24,7 +24,7 @@ func As(ctx context.Context, user *api.User) context.Context {
 // (credentials(7)), so other goroutines are not affected.
 func openAs(ctx context.Context, open func() (*os.File, error)) (*os.File, error) {
 	user, _ := ctx.Value(userKey{}).(*api.User)
-	if user == nil {
+	if user == nil || os.Geteuid() != 0 && int(user.Uid) == os.Geteuid() { // only root may set groups, even its own
 		return open()
 	}
 	own, err := unix.Getgroups()

@@ -36,7 +36,9 @@ type Jail struct {
 func (j Jail) of(cluster string, guest *api.GuestSpec) qemu.Confinement {
 	c := j.Confinement
 	if u := guest.GetUser(); u != nil {
-		c.UID, c.GID, c.Steadfast = u.Uid, u.Gid, true
+		if c.Steadfast = true; int(u.Uid) != os.Geteuid() { // an agent that its job has started is that user already
+			c.UID, c.GID = u.Uid, u.Gid
+		}
 	}
 	if j.cgroups != "" {
 		c.Cgroup = filepath.Join(j.cgroups, cluster+"."+guest.GetName())
