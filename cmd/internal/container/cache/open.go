@@ -5,23 +5,17 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/user"
 	"path/filepath"
 	"strconv"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"fermata/cmd/internal/safepath"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 )
 
-const (
-	elsewhere = "name another cache with FERMATA_CONTAINER_CACHE"
-
-	// maxLinks is the number of symbolic links that Linux follows in one path (path_resolution(7)).
-	maxLinks = 40
-)
+const elsewhere = "name another cache with FERMATA_CONTAINER_CACHE"
 
 // Trust says how much of the path to a shared directory has to be safe from other users.
 type Trust bool
@@ -59,7 +53,7 @@ func Holding(path string) (Cache, error) {
 	dir := filepath.Dir(filepath.Dir(path))
 	shared := filepath.Dir(dir)
 	if uid, _ := strconv.Atoi(filepath.Base(dir)); uid != os.Geteuid() {
-		return "", fault.WithHint(fault.New(fault.Denied, "the cache %s is that of %s", text.Shown(dir), userOf(uid)),
+		return "", fault.WithHint(fault.New(fault.Denied, "the cache %s is that of %s", text.Shown(dir), safepath.User(uid)),
 			"run the command as that user")
 	}
 	if err := remake(shared); err != nil {
@@ -137,7 +131,7 @@ func checkPrivate(dir string, uid int) error {
 		return fmt.Errorf("look at %s: %w", text.Shown(dir), err)
 	case int(st.Uid) != uid:
 		return fault.WithHint(fault.New(fault.Denied, "%s is the place for the cache of %s, but belongs to %s",
-			text.Shown(dir), userOf(uid), userOf(int(st.Uid))),
+			text.Shown(dir), safepath.User(uid), safepath.User(int(st.Uid))),
 			"root can move it away, and run "+makeCommand(dir, uid)+"; until then, "+elsewhere)
 	case st.Mode&unix.S_IFMT != unix.S_IFDIR:
 		return fault.WithHint(fault.New(fault.Denied, "%s is no directory", text.Shown(dir)), "remove it, or "+elsewhere)
@@ -147,61 +141,11 @@ func checkPrivate(dir string, uid int) error {
 	return nil
 }
 
-func userOf(uid int) string {
-	if u, err := user.LookupId(strconv.Itoa(uid)); err == nil {
-		return fmt.Sprintf("user %s (%d)", text.Shown(u.Username), uid)
-	}
-	return fmt.Sprintf("user %d", uid)
-}
-
-// checkShared refuses a shared directory that is missing, or that others could replace or change. It walks the path as
-// the kernel does, because whoever can replace a directory or a link on the way decides where it ends.
 func checkShared(shared string, trust Trust) error {
-	var top unix.Stat_t
-	if err := unix.Stat("/", &top); err != nil {
-		return fmt.Errorf("look at /: %w", err)
+	place := safepath.Place{Dir: shared, Name: "the cache", Elsewhere: elsewhere, TrustAncestors: trust == Ancestors}
+	err := place.Check()
+	if fault.ClassOf(err) == fault.NotFound {
+		return fault.WithHint(err, "make it with the mode 1777")
 	}
-	at, links := "/", 0
-	for rest := shared; rest != ""; {
-		var name string
-		name, rest, _ = strings.Cut(rest, "/")
-		next := filepath.Join(at, name) // at has no links, so .. is its parent
-		var st unix.Stat_t
-		counts := trust == NoAncestor || strings.Trim(rest, "/") == ""
-		switch err := unix.Lstat(next, &st); {
-		case errors.Is(err, fs.ErrNotExist):
-			return fault.WithHint(fault.New(fault.NotFound, "the cache %s is missing", text.Shown(shared)),
-				"make it with the mode 1777")
-		case err != nil:
-			return fmt.Errorf("look at %s: %w", text.Shown(next), err)
-		case counts && st.Uid != 0 && st.Uid != top.Uid && int(st.Uid) != os.Geteuid(): // a namespace may not map root
-			return fault.WithHint(fault.New(fault.Denied, "%s owns %s, and could replace the cache %s",
-				userOf(int(st.Uid)), text.Shown(next), text.Shown(shared)), "it must be root's or yours; or "+elsewhere)
-		case st.Mode&unix.S_IFMT == unix.S_IFLNK:
-			target, err := os.Readlink(next)
-			if links++; err != nil || links > maxLinks {
-				return fault.New(fault.Invalid, "the link %s cannot be followed", text.Shown(next))
-			}
-			if rest = target + "/" + rest; filepath.IsAbs(target) {
-				at = "/"
-			}
-		case counts && st.Mode&unix.S_ISVTX == 0 &&
-			(st.Mode&0o002 != 0 || st.Mode&0o020 != 0 && !groupIsPrivate(next, st)):
-			return fault.WithHint(fault.New(fault.Denied, "other users can write to %s, and could replace the cache %s",
-				text.Shown(next), text.Shown(shared)), "prevent that with chmod +t or chmod go-w; or "+elsewhere)
-		default:
-			at = next
-		}
-	}
-	return nil
-}
-
-// groupIsPrivate reports whether only this user is meant by the group of a directory. Many distributions give each user
-// a group of the same name, and the umask 002. With an ACL, the group's bits stand for others, too (acl(5)).
-func groupIsPrivate(dir string, st unix.Stat_t) bool {
-	gid := strconv.Itoa(int(st.Gid))
-	u, userErr := user.LookupId(strconv.Itoa(os.Geteuid()))
-	g, groupErr := user.LookupGroupId(gid)
-	_, noACL := unix.Getxattr(dir, "system.posix_acl_access", nil)
-	return os.Geteuid() != 0 && userErr == nil && groupErr == nil && u.Gid == gid && g.Name == u.Username && noACL != nil
+	return err
 }
