@@ -43,6 +43,7 @@ import (
 	"fermata/protocol/api"
 	"fermata/protocol/timeline"
 	"fermata/vmm/qemu/probe"
+	"fermata/vmm/tether"
 	"fermata/vmm/yama"
 )
 
@@ -191,8 +192,9 @@ func (a *Agent) limitTables(t *hostfile.Tables) {
 }
 
 // Run recovers the guests of an earlier agent, then serves until ctx ends. Guests outlive it unless
-// Config.DestroyOn is the reason.
+// Config.DestroyOn is the reason, or the agent is mortal.
 func (a *Agent) Run(ctx context.Context) (err error) {
+	tether.Set(a.cfg.Mortal)
 	if err := a.checkFirstStart(); err != nil {
 		return err
 	}
@@ -359,9 +361,9 @@ func (a *Agent) serve(ctx context.Context, l net.Listener) error {
 }
 
 // leave ends a clean exit: it resumes guests that are paused for a round, then detaches from all
-// guests, or destroys them if ctx has ended with the cause Config.DestroyOn.
+// guests, or destroys them if the agent is mortal or ctx has ended with the cause Config.DestroyOn.
 func (a *Agent) leave(ctx context.Context) error {
-	destroy := a.cfg.DestroyOn != nil && errors.Is(context.Cause(ctx), a.cfg.DestroyOn)
+	destroy := a.cfg.Mortal || a.cfg.DestroyOn != nil && errors.Is(context.Cause(ctx), a.cfg.DestroyOn)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), exitBudget)
 	defer cancel()
 	clusters := a.host.Clusters()
@@ -371,6 +373,9 @@ func (a *Agent) leave(ctx context.Context) error {
 		wg.Go(func() { errs[i] = a.keeper.Leave(ctx, c, destroy) })
 	}
 	wg.Wait()
+	if a.cfg.Mortal {
+		errs = append(errs, filler.Client{GuestsDir: a.host.GuestsDir()}.Kill(ctx))
+	}
 	return errors.Join(append(errs, a.wire.Close(ctx, destroy))...)
 }
 

@@ -127,7 +127,7 @@ type Config struct {
 	// meant for labs. Otherwise guests outlive their agent, and the next agent recovers them.
 	DestroyOn error
 	// Mortal makes the guests and all other processes of the agent end with it, even if it is killed. It is for an agent
-	// that has no successor, such as one that a job has started.
+	// that has no successor, such as one that a job has started. It holds for the whole process, so run no other agent there.
 	Mortal bool
 
 	Version string       // version of the program, shown by node show

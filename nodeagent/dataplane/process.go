@@ -126,7 +126,7 @@ func (c *Client) start(ctx context.Context, socket string) (*clientSession, erro
 	cmd := helperproc.Command(c.cfg.Command[0], append(c.cfg.Command[1:], socket)...)
 	cmd.ExtraFiles = []*os.File{f}
 	cmd.Stdout, cmd.Stderr = c.cfg.Log, c.cfg.Log
-	if err := cmd.Start(); err != nil {
+	if err := helperproc.Start(cmd); err != nil {
 		return nil, err
 	}
 	if err := writePID(socket, cmd.Process.Pid); err != nil {

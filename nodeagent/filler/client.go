@@ -137,7 +137,7 @@ func (c Client) call(ctx context.Context, s Settings) (map[string]Report, error)
 // start starts the process, and makes the first call.
 func (c Client) start(ctx context.Context, s Settings) (reports map[string]Report, err error) {
 	cmd := helperproc.Command(helperproc.Self, Verb, c.GuestsDir)
-	if err := cmd.Start(); err != nil {
+	if err := helperproc.Start(cmd); err != nil {
 		return nil, err
 	}
 	c.Log.Info("disk filler started", "pid", cmd.Process.Pid)

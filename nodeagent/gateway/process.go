@@ -16,6 +16,7 @@ import (
 	stacklog "gvisor.dev/gvisor/pkg/log"
 
 	"fermata/nodeagent/internal/helperproc"
+	"fermata/vmm/tether"
 	"fermata/protocol/subnet"
 )
 
@@ -66,7 +67,7 @@ func Start(title string, s Settings, f Files) error {
 	if s.SitePort {
 		cmd.ExtraFiles = append(cmd.ExtraFiles, f.SitePort)
 	}
-	if err := cmd.Start(); err != nil {
+	if err := helperproc.Start(cmd); err != nil {
 		return err
 	}
 	helperproc.Reap(context.Background(), cmd)
@@ -103,7 +104,7 @@ func inherited() (*Gateway, error) {
 	// If the node runs out of memory, a gateway is the cheapest process to lose (proc_pid_oom_score_adj(5)).
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0)
 	if s.UID != 0 {
-		err := errors.Join(syscall.Setgroups(nil), syscall.Setgid(int(s.GID)), syscall.Setuid(int(s.UID)))
+		err := errors.Join(syscall.Setgroups(nil), syscall.Setgid(int(s.GID)), syscall.Setuid(int(s.UID)), tether.Renew())
 		if err != nil {
 			return nil, fmt.Errorf("become user %d: %w", s.UID, err)
 		}

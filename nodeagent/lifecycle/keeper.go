@@ -65,8 +65,11 @@ func New(cfg Config) *Keeper {
 }
 
 // Leave prepares a cluster for the end of the agent: it destroys the cluster's guests, or detaches
-// from them. Before that, it resumes guests that are paused for a round.
+// from them. Before that, it resumes guests that are paused for a round, except those that end at a final one.
 func (k *Keeper) Leave(ctx context.Context, c *guest.Cluster, destroy bool) error {
+	if destroy {
+		c.Doom(ctx)
+	}
 	err := c.EndRounds(ctx) // before the turn, whose present holder may take long
 	if turnErr := c.TakeTurn(ctx); turnErr != nil {
 		for _, g := range c.Guests() {

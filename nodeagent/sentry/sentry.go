@@ -49,7 +49,7 @@ func Start(title string) (_ *Sentry, err error) {
 	}
 	s.cmd = helperproc.Command(helperproc.Self, Verb, title)
 	s.cmd.Stdin, s.cmd.Stdout = in, out
-	if err := s.cmd.Start(); err != nil {
+	if err := helperproc.Start(s.cmd); err != nil {
 		return nil, err
 	}
 	s.ID, err = process.Identify(s.cmd.Process.Pid) // before it can be reaped

@@ -137,7 +137,7 @@ func (w *Watchdog) start() error {
 	defer r.Close()
 	cmd := helperproc.Command(w.command[0], w.command[1:]...)
 	cmd.Stdin, cmd.Stderr = r, w.log
-	if err := cmd.Start(); err != nil {
+	if err := helperproc.Start(cmd); err != nil {
 		return errors.Join(fmt.Errorf("start watchdog: %w", err), pipe.Close())
 	}
 	w.proc, w.pipe = cmd, pipe

@@ -14,6 +14,7 @@ import (
 	"fermata/vmm/qemu/monitor"
 	"fermata/vmm/qemu/probe"
 	"fermata/vmm/qmp"
+	"fermata/vmm/tether"
 	"fermata/vmm/undo"
 )
 
@@ -25,7 +26,7 @@ const undoTime = 10 * time.Second
 // guest does not run before Continue; with Config.Incoming, the machine waits
 // for LoadDevices first.
 //
-// QEMU outlives the caller. After a restart, the caller finds it with Attach.
+// QEMU outlives the caller, unless that tethers its children. After a restart, the caller finds it with Attach.
 //
 // On error: Launch leaves no process, RAM file or socket behind. It also removes
 // the directory that it created, unless other files are in it.
@@ -269,8 +270,15 @@ func (c Config) startProcess(args []string, order []*os.File, steps *undo.Stack)
 	if cgroup != nil {
 		defer cgroup.Close()
 	}
-	defer c.Confine.blockWarnings()()
-	return process.Start(c.Binary, args, order, attr)
+	var proc *process.Process
+	err = tether.Start(attr, func() (_ int, err error) {
+		defer c.Confine.blockWarnings()()
+		if proc, err = process.Start(c.Binary, args, order, attr); err != nil {
+			return 0, err
+		}
+		return proc.PID(), nil
+	})
+	return proc, err
 }
 
 // removeLogs removes the logs after a failed launch. QEMU's messages are in the error.

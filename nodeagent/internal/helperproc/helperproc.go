@@ -16,6 +16,7 @@ import (
 
 	"fermata/internal/daemonlog"
 	"fermata/nodeagent/cgroup"
+	"fermata/vmm/tether"
 )
 
 // Self is the running binary, even after an upgrade has replaced its file (proc_pid_exe(5)).
@@ -35,8 +36,13 @@ func Command(program string, args ...string) *exec.Cmd {
 // Isolate withholds the agent's working directory and its environment, which may hold the repository's key.
 func Isolate(cmd *exec.Cmd) {
 	cmd.Dir = "/"
-	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return !strings.HasPrefix(v, daemonlog.EnvPrefix) })
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
+		return !strings.HasPrefix(v, daemonlog.EnvPrefix) && !strings.HasPrefix(v, tether.Variable+"=")
+	})
 }
+
+// Start starts a command that Command has returned. The helper of a mortal agent ends with that agent.
+func Start(cmd *exec.Cmd) error { return tether.StartCommand(cmd) }
 
 // Reap waits in the background for a helper that has been started, and may outlive the agent. The returned context is
 // for the first call to the helper, and ends with it.
