@@ -71,7 +71,7 @@ drain_budget: 2s  # how long to wait before a pause until the guest has received
 # them. Default: /srv and /boot.
 # allowed_paths: [/srv, /boot, /run/job42]
 
-# The QEMU binary. Default: qemu-system-x86_64 in PATH, otherwise /usr/libexec/qemu-kvm, as on RHEL.
+# The QEMU binary. Default: the bundle's, or qemu-system-x86_64 in PATH, or /usr/libexec/qemu-kvm, as on RHEL.
 # qemu: /opt/qemu/bin/qemu-system-x86_64
 
 # The user that QEMU runs as. The agent opens all files for QEMU, so this user needs no

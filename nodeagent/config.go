@@ -79,7 +79,7 @@ type Config struct {
 	Jobs       admission.Dir // where the hooks of a batch system admit jobs. Default: admission.DefaultDir
 	JobBridges []string      // names of the Bridges that jobs may use
 
-	QEMU string // QEMU binary. Default: qemu-system-x86_64
+	QEMU string // QEMU binary. Default: that of the bundle, or else qemu-system-x86_64
 	// QEMUUser is the user that QEMU runs as. The user needs no permission on any file. With root,
 	// QEMU is not confined. Default: fermata-qemu if that user exists, else nobody.
 	QEMUUser string
@@ -143,9 +143,6 @@ func (c *Config) applyDefaults() error {
 	}
 	if c.FabricAdvertise == "" {
 		c.FabricAdvertise = c.FabricListen
-	}
-	if c.QEMU == "" {
-		c.QEMU = "qemu-system-x86_64"
 	}
 	if c.ConsoleBytes == 0 {
 		c.ConsoleBytes = defaultConsoleBytes

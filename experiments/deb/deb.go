@@ -91,37 +91,63 @@ func (a Archive) Name() string {
 	return name
 }
 
+// Download downloads the archives that are missing in dir, and checks all of them.
+func (s Source) Download(ctx context.Context, dir string, archives []Archive) error {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	missing := slices.DeleteFunc(slices.Clone(archives), func(a Archive) bool { return a.check(dir) == nil })
+	if len(missing) == 0 {
+		return nil
+	}
+	args := []string{"-qq", "download"}
+	for _, a := range missing {
+		args = append(args, a.Name())
+	}
+	if _, err := s.AptGet(ctx, dir, args...); err != nil {
+		return fmt.Errorf("%w (if the package lists are stale, run apt-get update)", err)
+	}
+	for _, a := range missing {
+		if err := a.check(dir); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Unpack downloads archives that are missing in the directory cache, and unpacks all of them
 // to a new directory in it, which it returns.
 func (s Source) Unpack(ctx context.Context, cache string, archives []Archive) (string, error) {
 	dir := filepath.Join(cache, "debs")
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := s.Download(ctx, dir, archives); err != nil {
 		return "", err
-	}
-	var missing []string
-	for _, a := range archives {
-		if a.check(dir) != nil {
-			missing = append(missing, a.Name())
-		}
-	}
-	if len(missing) > 0 {
-		if _, err := s.AptGet(ctx, dir, append([]string{"-qq", "download"}, missing...)...); err != nil {
-			return "", fmt.Errorf("%w (if the package lists are stale, run apt-get update)", err)
-		}
 	}
 	root := filepath.Join(cache, "root")
 	if err := os.RemoveAll(root); err != nil {
 		return "", err
 	}
 	for _, a := range archives {
-		if err := a.check(dir); err != nil {
-			return "", err
-		}
 		if _, err := Output(ctx, dir, "dpkg", "-x", a.File, root); err != nil {
 			return "", err
 		}
 	}
 	return root, nil
+}
+
+// CloudKernel returns the name of the package with the newest cloud kernel. It contains the kernel's version.
+func CloudKernel(ctx context.Context) (string, error) {
+	const meta = "linux-image-cloud-amd64"
+	depends, err := Output(ctx, "", "apt-cache", "depends", "--important", meta)
+	if err != nil {
+		return "", fmt.Errorf("kernel package: %w", err)
+	}
+	for line := range strings.Lines(depends) {
+		name, ok := strings.CutPrefix(strings.TrimSpace(line), "Depends: ")
+		if ok && strings.HasPrefix(name, "linux-image-") {
+			return name, nil // apt lists the newest version first
+		}
+	}
+	return "", fmt.Errorf("apt knows no %s: run .ci/install or apt-get update", meta)
 }
 
 // check returns an error unless the archive exists in dir with the digest that apt expects.

@@ -169,7 +169,7 @@ func parseSpan(line string) (s span, name string, err error) {
 	s.code = mode[0] == 'r' && mode[2] == 'x'
 	s.writable = mode[0] == 'r' && mode[1] == 'w'
 	if f := strings.Fields(line); len(f) > 5 {
-		name = f[5]
+		name = strings.Join(f[5:], " ") // a path may have spaces
 	}
 	return s, name, nil
 }

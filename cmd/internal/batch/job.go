@@ -17,6 +17,7 @@ import (
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
+	"fermata/internal/bundled"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
@@ -201,7 +202,7 @@ func submit(ctx context.Context, env *app.Env, command string) error {
 func shell(ctx context.Context, env *app.Env, command string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", command)
+	cmd := exec.CommandContext(ctx, bundled.Shell(), "-c", command)
 	cmd.Stdout, cmd.Stderr = env.Stderr, env.Stderr
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s: %w", command, cmp.Or(ctx.Err(), err))

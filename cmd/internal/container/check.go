@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"fermata/cmd/internal/container/cache"
+	"fermata/cmd/internal/container/kernel"
 	"fermata/cmd/internal/container/site"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -47,7 +48,7 @@ func checkKernel(s site.Site) (release string, _ error) {
 	if err != nil {
 		return "", err
 	}
-	for _, fileSystem := range []string{"erofs", "squashfs"} {
+	for _, fileSystem := range kernel.FileSystems() {
 		if _, _, err := k.Modules(fileSystem); err != nil {
 			return "", s.OtherKernel(err)
 		}

@@ -142,7 +142,7 @@ func (r *resolver) build(ctx context.Context, g *spec.Guest, image cache.Entry,
 	content := initramfs.Content{Programs: r.programs, Plan: p, ChangesBytes: g.Container.DiskBytes}
 	var wishes []string
 	if use.HasCommand() {
-		wishes = []string{"fuse"} // for shared directories
+		wishes = []string{kernel.ForShares}
 	}
 	if content.Modules, content.LateModules, err = k.Modules(image.FileSystem, wishes...); err != nil && g.Kernel == "" {
 		return out, p, r.site.OtherKernel(err)

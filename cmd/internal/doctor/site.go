@@ -20,6 +20,7 @@ import (
 	"fermata/cmd/internal/config"
 	"fermata/cmd/internal/remote"
 	"fermata/imageio/repository"
+	"fermata/internal/bundled"
 	"fermata/nodeagent"
 	"fermata/nodeagent/lifecycle"
 	"fermata/protocol/identity"
@@ -216,7 +217,7 @@ func (s *site) start(name string, args ...string) error {
 	if err != nil {
 		return errors.Join(err, log.Close())
 	}
-	cmd := exec.Command("/bin/sh", "-c", tethered, "sh", s.program, name, "--config", s.path(name+".yaml"))
+	cmd := exec.Command(bundled.Shell(), "-c", tethered, "sh", s.program, name, "--config", s.path(name+".yaml"))
 	cmd.Args = append(cmd.Args, args...)
 	// The group also keeps the daemon's process ID from being used again before the signal is sent.
 	cmd.Stdin, cmd.Stderr, cmd.SysProcAttr = theirs, log, &syscall.SysProcAttr{Setpgid: true}

@@ -5,6 +5,8 @@ import (
 	"os/exec"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/internal/bundled"
 )
 
 // Limit is a limit of getrlimit(2).
@@ -23,7 +25,7 @@ func limitsOfChildren(resources []int) (limits []Limit, _ error) {
 		}
 		// Go has raised this one to just below the hard limit, and tells only its children what it was.
 		if resource == unix.RLIMIT_NOFILE && l.Cur == l.Max-1 {
-			shell := exec.Command("/bin/sh", "-c", "ulimit -S -n")
+			shell := exec.Command(bundled.Shell(), "-c", "ulimit -S -n")
 			shell.Env = []string{}
 			said, err := shell.Output()
 			if err == nil {

@@ -2,16 +2,10 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 
 	"fermata/experiments/deb"
 )
-
-// kernelMeta is the package that depends on the newest cloud kernel. The name of the
-// kernel's own package contains its version.
-const kernelMeta = "linux-image-cloud-amd64"
 
 // mpiPackages are Open MPI and the libraries that it needs for TCP, its only transport
 // here. The libraries of other transports (UCX, libfabric, PSM) are not in the image,
@@ -36,20 +30,9 @@ var appPackages = []string{
 
 // resolve asks apt for the current archives of all these packages.
 func resolve(ctx context.Context) ([]deb.Archive, error) {
-	depends, err := deb.Output(ctx, "", "apt-cache", "depends", "--important", kernelMeta)
+	kernel, err := deb.CloudKernel(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("kernel package: %w", err)
-	}
-	var kernel string
-	for line := range strings.Lines(depends) {
-		name, ok := strings.CutPrefix(strings.TrimSpace(line), "Depends: ")
-		if ok && strings.HasPrefix(name, "linux-image-") {
-			kernel = name
-			break // apt lists the newest version first
-		}
-	}
-	if kernel == "" {
-		return nil, fmt.Errorf("apt knows no %s: run .ci/install or apt-get update", kernelMeta)
+		return nil, err
 	}
 	return deb.Source{}.Resolve(ctx, slices.Concat([]string{kernel}, mpiPackages, agentPackages, appPackages)...)
 }

@@ -1,14 +1,17 @@
 package firmware
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"path"
 	"path/filepath"
 	"slices"
 
+	"fermata/internal/bundled"
 	"fermata/vmm"
 )
 
@@ -27,8 +30,11 @@ type UEFI struct {
 }
 
 // Directories returns where distributions and administrators describe firmware. A file in a later directory
-// replaces one of the same name in an earlier one (docs/interop/firmware.json in QEMU).
-func Directories() []string { return []string{"/usr/share/qemu/firmware", "/etc/qemu/firmware"} }
+// replaces one of the same name in an earlier one (docs/interop/firmware.json in QEMU). A bundle takes the
+// place of the distribution.
+func Directories() []string {
+	return []string{cmp.Or(bundled.UEFI.Path(), "/usr/share/qemu/firmware"), "/etc/qemu/firmware"}
+}
 
 // descriptor is the part of QEMU's description of a firmware that Find needs.
 type descriptor struct {
@@ -59,9 +65,9 @@ type target struct {
 func Find(dirs []string, machine string) (UEFI, error) {
 	files := map[string]string{}
 	for _, dir := range dirs {
-		found, _ := filepath.Glob(filepath.Join(dir, "*.json")) // fails only for a wrong pattern
-		for _, file := range found {
-			files[filepath.Base(file)] = file
+		found, _ := fs.Glob(os.DirFS(dir), "*.json") // fails only for a wrong pattern
+		for _, name := range found {
+			files[name] = filepath.Join(dir, name)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(files)) {
@@ -70,7 +76,8 @@ func Find(dirs []string, machine string) (UEFI, error) {
 		if err != nil || json.Unmarshal(text, &d) != nil || !d.suits(machine) { // an empty file hides a firmware
 			continue
 		}
-		u := UEFI{Code: d.Mapping.Code.flash(), Variables: d.Mapping.Template.flash()}
+		dir := filepath.Dir(files[name])
+		u := UEFI{Code: d.Mapping.Code.flash(dir), Variables: d.Mapping.Template.flash(dir)}
 		if u.Code.Bytes > 0 && u.Variables.Bytes > 0 {
 			return u, nil
 		}
@@ -91,8 +98,11 @@ func (d descriptor) suits(machine string) bool {
 		})
 }
 
-// flash returns the zero value unless the image is a raw file.
-func (i image) flash() Flash {
+// flash returns the zero value unless the image is a raw file. A relative name, as in a bundle, is one in dir.
+func (i image) flash(dir string) Flash {
+	if i.Filename != "" && !filepath.IsAbs(i.Filename) {
+		i.Filename = filepath.Join(dir, i.Filename)
+	}
 	info, err := os.Stat(i.Filename)
 	if err != nil || i.Format != "raw" {
 		return Flash{}

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/internal/bundled"
 	"fermata/vmm/qemu/internal/outage"
 	"fermata/vmm/qemu/monitor"
 	"fermata/vmm/qmp"
@@ -61,11 +62,11 @@ func fileOf(path string) (binaryFile, error) {
 }
 
 // Binary returns the features of a QEMU binary. name is a path or a name in PATH; if it is
-// empty, Binary uses DefaultBinary. known is the result of an earlier call, or nil. If the
-// binary has not changed since, Binary returns known. Otherwise it runs the binary without a
-// machine, which takes tens of milliseconds.
+// empty, Binary uses that of this program's bundle, or else DefaultBinary. known is the result
+// of an earlier call, or nil. If the binary has not changed since, Binary returns known. Otherwise
+// it runs the binary without a machine, which takes tens of milliseconds.
 func Binary(ctx context.Context, name string, known *Info) (Info, error) {
-	path, err := find(name, rhelBinary)
+	path, err := find(cmp.Or(name, bundled.QEMU.Path()), rhelBinary)
 	if err != nil {
 		return Info{}, err
 	}

@@ -16,6 +16,7 @@ import (
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
+	"fermata/internal/bundled"
 	"fermata/protocol/text"
 )
 
@@ -112,7 +113,7 @@ func (v *visit) runScript(ctx context.Context, s scenario.Step, guest, script st
 
 // shell returns a command for the host, in a process group of its own.
 func (v *visit) shell(ctx context.Context, script string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, "/bin/sh", "-c", script)
+	cmd := exec.CommandContext(ctx, bundled.Shell(), "-c", script)
 	if bash, err := exec.LookPath("bash"); v.File.Strict && err == nil { // Debian 12's sh has no pipefail
 		cmd = exec.CommandContext(ctx, bash, "--posix", "-c", script)
 	}

@@ -18,6 +18,7 @@ import (
 	"fermata/cmd/internal/container/kernel"
 	"fermata/cmd/internal/setting"
 	"fermata/cmd/internal/share"
+	"fermata/internal/bundled"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 	"fermata/protocol/typed"
@@ -74,9 +75,9 @@ func (s Site) CacheDir() (string, error) {
 // HasCacheOfLab reports whether the cache is that of a lab.
 func (s Site) HasCacheOfLab() bool { return s.ofLab != "" && s.Cache == s.ofLab }
 
-// OpenKernel reads the site's kernel, or else this machine's own.
+// OpenKernel reads the site's kernel, or else that of the bundle, or else this machine's own.
 func (s Site) OpenKernel() (*kernel.Kernel, error) {
-	path, err := typed.Abs(cmp.Or(string(s.Kernel), kernel.Own()))
+	path, err := typed.Abs(cmp.Or(string(s.Kernel), bundled.Kernel.Path(), kernel.Own()))
 	if err != nil {
 		return nil, err
 	}
@@ -120,10 +121,10 @@ func (s Site) Programs(ctx context.Context) (p initramfs.Programs, err error) {
 	if p.Init, err = Init(); err != nil {
 		return p, err
 	}
-	if p.MakeFS = installed("mke2fs"); p.MakeFS == "" {
+	if p.MakeFS = cmp.Or(bundled.MakeFS.Path(), installed("mke2fs")); p.MakeFS == "" {
 		return p, fault.WithHint(fault.New(fault.NotFound, "containers need mke2fs"), "install e2fsprogs")
 	}
-	path := cmp.Or(string(s.BusyBox), installed("busybox"))
+	path := cmp.Or(string(s.BusyBox), bundled.BusyBox.Path(), installed("busybox"))
 	if p.BusyBox, p.Applets, err = readBusyBox(ctx, path); err != nil {
 		return p, fault.WithHint(fault.Wrap(fault.NotFound, err, "containers need a static BusyBox"),
 			"install busybox-static, or set busybox in "+s.file)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"strings"
@@ -52,13 +53,18 @@ func entries(ctx context.Context, database string, ids []uint32) (map[string][]s
 		args = append(args, fmt.Sprint(id))
 	}
 	said, err := exec.CommandContext(ctx, "/usr/bin/getent", args...).Output()
+	if errors.Is(err, fs.ErrNotExist) { // then the files are all that we can know
+		if said, err = os.ReadFile("/etc/" + database); errors.Is(err, fs.ErrNotExist) {
+			return nil, nil
+		}
+	}
 	const someNotFound = 2
 	if exit, is := errors.AsType[*exec.ExitError](err); err != nil && (!is || exit.ExitCode() != someNotFound) {
 		return nil, fmt.Errorf("ask the name service for %s: %w", database, cmp.Or(ctx.Err(), err))
 	}
 	found := map[string][]string{}
 	for line := range strings.Lines(string(said)) {
-		if fields := strings.Split(strings.TrimSuffix(line, "\n"), ":"); len(fields) > 2 {
+		if fields := strings.Split(strings.TrimSuffix(line, "\n"), ":"); len(fields) > 2 && found[fields[2]] == nil {
 			found[fields[2]] = fields
 		}
 	}
