@@ -93,7 +93,7 @@ func newRootCommand(env *app.Env) *cobra.Command {
 	inGroup(root, groupBatch, batch.Commands(op)...)
 	inGroup(root, groupMachine, setup.Command(env))
 	inGroup(root, groupMachine, machine.Commands(op)...)
-	inGroup(root, groupDaemon, daemon.Commands(env)...)
+	inGroup(root, groupDaemon, daemon.Commands(op)...)
 	inGroup(root, groupMachine, newManualCommand())
 	root.AddCommand(helpTopics()...)
 	root.InitDefaultCompletionCmd()

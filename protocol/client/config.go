@@ -39,10 +39,15 @@ func Site(certs string, addresses ...string) Config {
 
 // Lab returns the configuration for the lab that "fermata lab --dir" runs in dir.
 func Lab(dir string) Config {
-	addresses := []string{"unix:" + filepath.Join(dir, "coordinator.sock")}
 	others, _ := fs.Glob(os.DirFS(dir), "coordinator[2-9].sock") // the pattern is well-formed
-	for _, name := range others {
-		addresses = append(addresses, "unix:"+filepath.Join(dir, name))
+	var addresses []string
+	for _, name := range append([]string{"coordinator.sock"}, others...) {
+		path := filepath.Join(dir, name)
+		// A lab whose directory is too deep for a socket, or not on a local disk, has a link there.
+		if target, _ := os.Readlink(path); filepath.IsAbs(target) {
+			path = target
+		}
+		addresses = append(addresses, "unix:"+path)
 	}
 	return Site(filepath.Join(dir, "certs"), addresses...)
 }

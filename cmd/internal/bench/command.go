@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/lab/control"
 	"fermata/cmd/internal/progress"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
@@ -104,6 +105,9 @@ func Command(op *verb.Operator) *cobra.Command {
 			return app.Usagef("--rounds %d: want at least 1", opts.rounds)
 		}
 		opts.mayShrink = !c.Flags().Changed("size")
+		if err := control.Provide(c.Context(), op); err != nil {
+			return err
+		}
 		op.Env.OnInterrupt("removing what the benchmark has made")
 		return op.Call(c.Context(), "run benchmark", func(conn *remote.Conn) error {
 			return command{op, conn, opts, confirm}.run(c.Context())

@@ -28,6 +28,7 @@ import (
 	"fermata/cmd/internal/campaign/trial"
 	"fermata/cmd/internal/container"
 	"fermata/cmd/internal/container/plan"
+	"fermata/cmd/internal/lab/control"
 	"fermata/cmd/internal/progress"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
@@ -66,6 +67,9 @@ func status(v outcome.Verdict) error {
 
 // call connects to the coordinator for work. do begins its errors.
 func (o operator) call(ctx context.Context, do string, f *scenario.File, work func(engine.Config) error) error {
+	if err := control.Provide(ctx, o.Operator); err != nil {
+		return err
+	}
 	target, err := o.Remote.Resolve(o.Env.Getenv)
 	if err != nil {
 		return verb.Attempt(do, err)

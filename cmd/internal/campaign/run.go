@@ -13,6 +13,7 @@ import (
 	"fermata/cmd/internal/campaign/engine"
 	"fermata/cmd/internal/campaign/results"
 	"fermata/cmd/internal/campaign/scenario"
+	"fermata/cmd/internal/lab/control"
 	"fermata/cmd/internal/verb"
 	"fermata/coordinator/spec"
 	"fermata/protocol/fault"
@@ -148,6 +149,9 @@ func (s *starter) start(c *cobra.Command, o operator, path string, work func(*en
 	}
 	in.Mode, in.Subsets = s.mode, s.subsets
 	if err := s.place.check(c, f); err != nil {
+		return err
+	}
+	if err := control.Provide(ctx, o.Operator); err != nil {
 		return err
 	}
 	if _, err := o.Remote.Resolve(o.Env.Getenv); err != nil { // before there is a directory

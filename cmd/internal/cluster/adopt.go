@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/lab/control"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
@@ -46,6 +47,9 @@ the same socket for each guest, with -S -incoming defer, and run
 		RunE: func(c *cobra.Command, args []string) error {
 			data, err := adoptedSpec(args[0], args[1:])
 			if err != nil {
+				return err
+			}
+			if err := control.Provide(c.Context(), o.Operator); err != nil {
 				return err
 			}
 			do := "adopt cluster " + args[0]

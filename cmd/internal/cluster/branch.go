@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/lab/control"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
@@ -57,6 +58,9 @@ restart --help".`,
 		}
 		w, err := flags.value()
 		if err != nil {
+			return err
+		}
+		if err := control.Provide(c.Context(), o.Operator); err != nil {
 			return err
 		}
 		o.Env.OnInterrupt("the branch that is starting is abandoned, and all other guests keep running")

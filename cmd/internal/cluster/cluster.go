@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/lab/control"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/teardown"
 	"fermata/cmd/internal/verb"
@@ -55,6 +56,9 @@ problem with its line. Relative paths are relative to the specification file.`,
 			warnOfFiles(c.Context(), o.Env, s)
 			data, err := o.toSend(c.Context(), s)
 			if err != nil {
+				return err
+			}
+			if err := control.Provide(c.Context(), o.Operator); err != nil {
 				return err
 			}
 			return o.Call(c.Context(), "create cluster "+s.Name, func(conn *remote.Conn) error {
@@ -129,6 +133,9 @@ func newClusterStartCommand(o *operator) *cobra.Command {
 			}
 			disks, err := loading.value()
 			if err != nil {
+				return err
+			}
+			if err := control.Provide(c.Context(), o.Operator); err != nil {
 				return err
 			}
 			return o.changeCluster(c.Context(), "start cluster "+args[0],

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/lab/control"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
@@ -82,6 +83,11 @@ func newPutBackCommand(o *operator, c *cobra.Command, rollback bool) *cobra.Comm
 		req := &api.RestartRequest{
 			Cluster: args[0], From: from, On: w.guests, Nodes: w.nodes, DryRun: dryRun, Rollback: rollback, StepClock: flags.stepClock,
 			Disks: w.disks, Memory: w.memory, AnyCpuVendor: flags.anyVendor,
+		}
+		if !dryRun {
+			if err := control.Provide(cmd.Context(), o.Operator); err != nil {
+				return err
+			}
 		}
 		o.Env.OnInterrupt("the " + cmd.Name() + " is abandoned, and guests that run already keep running")
 		return o.putBack(cmd.Context(), cmd.Name()+" "+args[0], req)

@@ -14,6 +14,7 @@ import (
 
 	"fermata/cmd/internal/access"
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/lab/control"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/upspec"
 	"fermata/cmd/internal/verb"
@@ -100,6 +101,9 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
 		containers := containersOf(s)
 		canonical, err := o.toSend(c.Context(), s)
 		if err != nil {
+			return err
+		}
+		if err := control.Provide(c.Context(), o.Operator); err != nil {
 			return err
 		}
 		return o.Call(c.Context(), "bring up cluster "+s.Name, func(conn *remote.Conn) error {

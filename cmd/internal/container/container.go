@@ -118,10 +118,17 @@ func cacheFor(op *verb.Operator, shared string) (cache.Cache, error) {
 		return "", err
 	}
 	s.Cache = cmp.Or(setting.Path(shared), s.Cache)
-	return openCache(s)
+	return openCache(op, s)
 }
 
-func openCache(s site.Site) (cache.Cache, error) {
+// openCache gives a user who has neither a site's cache nor an installation the one in the private directory.
+func openCache(op *verb.Operator, s site.Site) (cache.Cache, error) {
+	if own, applies := op.Remote.OwnLab(op.Env.Getenv); applies && s.Cache == "" {
+		if err := own.Home.Make(); err != nil {
+			return "", err
+		}
+		s.Cache = setting.Path(own.Home.Cache())
+	}
 	shared, err := s.CacheDir()
 	if err != nil {
 		return "", err

@@ -34,7 +34,7 @@ func Resolve(ctx context.Context, op *verb.Operator, s *spec.Spec, use plan.Use)
 	if err != nil {
 		return out, err
 	}
-	own, err := openCache(r.site)
+	own, err := openCache(op, r.site)
 	if err != nil {
 		return out, err
 	}

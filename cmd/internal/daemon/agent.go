@@ -147,7 +147,8 @@ when the node has neither an agent nor a guest.`,
 			}
 			defer warnAtStart(cmd.Context(), logger, startChecks)()
 			defer watchIdentity(cmd.Context(), cfg.Identity, logger)()
-			return endedAsAsked(cmd.Context(), m.Run(cmd.Context(), a, systemd))
+			ctx := lab.WhileLabLives(cmd.Context(), app.ErrSIGINT)
+			return endedAsAsked(ctx, m.Run(ctx, a, systemd))
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", "/etc/fermata/agent.yaml", "config `FILE`")

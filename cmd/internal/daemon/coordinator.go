@@ -15,6 +15,7 @@ import (
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/config"
+	"fermata/cmd/internal/lab"
 	"fermata/cmd/internal/monitor"
 	"fermata/coordinator"
 	"fermata/coordinator/etcdembed"
@@ -225,7 +226,8 @@ cannot take checkpoints or restart clusters.`,
 			}
 			defer warnAtStart(cmd.Context(), logger, coordinatorStartChecks(f, cfg))()
 			defer watchIdentity(cmd.Context(), cfg.Identity, logger)()
-			return endedAsAsked(cmd.Context(), m.Run(cmd.Context(), c, systemd))
+			ctx := lab.WhileLabLives(cmd.Context(), app.ErrSIGINT)
+			return endedAsAsked(ctx, m.Run(ctx, c, systemd))
 		},
 	}
 	cmd.Flags().StringVar(&file, "config", "/etc/fermata/coordinator.yaml", "config `FILE`")

@@ -15,15 +15,17 @@ import (
 	"google.golang.org/grpc/grpclog"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/verb"
 	"fermata/protocol/identity"
 )
 
 // Commands returns the commands of this package.
-func Commands(env *app.Env) []*cobra.Command {
+func Commands(op *verb.Operator) []*cobra.Command {
+	env := op.Env
 	return append([]*cobra.Command{
 		checkable(env, newAgentCommand(env), CheckAgent),
 		checkable(env, newCoordinatorCommand(env), CheckCoordinator),
-		newLabCommand(env),
+		newLabCommand(op),
 	}, helperCommands(env)...)
 }
 

@@ -10,24 +10,15 @@ import (
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/lab"
+	"fermata/cmd/internal/lab/control"
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/fault"
 )
 
-// givenLabSizes returns an error if a size on the command line is 0. lab.Config cannot detect
-// this, because there 0 stands for the default.
-func givenLabSizes(cmd *cobra.Command) error {
-	for _, name := range []string{"nodes", "coordinators", "node-memory", "node-capture"} {
-		if f := cmd.Flags().Lookup(name); f.Changed && f.Value.String() == "0" {
-			return app.Usagef("--%s 0: want at least 1", name)
-		}
-	}
-	return nil
-}
-
 // newLabCommand returns the command that runs a lab in the foreground.
-func newLabCommand(env *app.Env) *cobra.Command {
+func newLabCommand(op *verb.Operator) *cobra.Command {
 	var (
+		env = op.Env
 		cfg lab.Config
 		log logFlags
 
@@ -37,9 +28,13 @@ func newLabCommand(env *app.Env) *cobra.Command {
 		Use:   "lab --dir DIR",
 		Short: "Run etcd, a coordinator and several nodes on this machine",
 		Long: `Run a complete Fermata installation on this machine, in the foreground: an
-embedded etcd, a coordinator, and several nodes, each in its own network
-namespace. Ctrl-C ends everything, guests included. Only DIR remains, and the
-next lab in DIR can restart clusters from the checkpoints there.
+embedded etcd, a coordinator, and several nodes. Ctrl-C ends everything, guests
+included. Only DIR remains, and the next lab in DIR can restart clusters from
+the checkpoints there. For a lab in the background, see "fermata lab start".
+
+As root, each node has its own network namespace. For any other user, the
+daemons have free ports on loopback, memory has the defaults of "lab start", and
+--bridge, --fabric-plaintext and --coordinators without --etcd are refused.
 
 To use the lab from another terminal, add --lab DIR to each command, or set
 FERMATA_LAB=DIR.
@@ -57,8 +52,8 @@ with an optional :PORT. This machine's own addresses and link-local ones need an
 entry for that single address. Guests never reach its loopback or the lab's
 daemons.
 
-To try a batch job on node n1, do what a batch system would. The user must be
-able to run fermata, and to read the files that the specification names:
+To try a batch job on n1 of root's lab, do what a batch system would. The user
+must be able to run fermata, and to read the files that the specification names:
   N=DIR/nodes/n1; chmod o+x DIR DIR/nodes $N
   fermata job begin --job 1 --user alice --config $N/agent.yaml
   nsenter -n -t $(cat $N/agent.pid) runuser -u alice -- \
@@ -76,23 +71,31 @@ the program etcd. A silent leader is then replaced after half of --lease.`,
   fermata lab --dir /tmp/lab --nat --nat-allow 0.0.0.0/0:443,192.0.2.1:3128`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := errors.Join(givenLabSizes(cmd), app.Usage(lab.Check(cfg))); err != nil {
+			if cfg.Rootless = !lab.Privileged(); cfg.Rootless && !cmd.Flags().Changed("node-memory") {
+				cfg.NodeMemoryMiB = 0
+			}
+			if cfg.Rootless && !cmd.Flags().Changed("node-capture") {
+				cfg.NodeCaptureMiB = 0
+			}
+			if err := errors.Join(control.RefuseZero(cmd), app.Usage(lab.Check(cfg))); err != nil {
 				return err
 			}
 			var err error
-			if cfg.Page, err = lab.ListenOutside(webPort); err != nil && webPort != 0 {
+			if cfg.Page, err = lab.ListenOutside(webPort, cfg.Rootless); err != nil && webPort != 0 {
 				return fmt.Errorf("--web-port: %w", err)
 			} else if err != nil {
 				env.Notice("warning: the lab has no web page: %v", err)
 			}
-			if cfg.NAT {
+			if cfg.NAT && !cfg.Rootless {
 				if cfg.Outside, err = lab.OpenOutside(); err != nil {
 					return fault.Wrap(fault.Denied, err, "--nat")
 				}
 			}
-			// This replaces the process. The code below runs only in the new one.
-			if err := lab.EnterNamespace(); err != nil {
-				return fault.Wrap(fault.Denied, err, "lab")
+			if !cfg.Rootless {
+				// This replaces the process. The code below runs only in the new one.
+				if err := lab.EnterNamespace(); err != nil {
+					return fault.Wrap(fault.Denied, err, "lab")
+				}
 			}
 			if err := env.DropInherited(); err != nil {
 				return err
@@ -113,8 +116,13 @@ the program etcd. A silent leader is then replaced after half of --lease.`,
 				if link != "" {
 					fmt.Fprintf(out, "its web page is at %s (for one login; \"fermata ui\" gives more)\n", link)
 				}
+				enter := fmt.Sprintf("nsenter -n -t %d ", os.Getpid())
+				if cfg.Rootless {
+					enter = ""
+					control.WarnOfEmulation(env)
+				}
 				if cfg.Metrics {
-					fmt.Fprintf(out, "to scrape it, run: nsenter -n -t %d prometheus --config.file %s\n", os.Getpid(), lab.PrometheusConfig(cfg.Dir))
+					fmt.Fprintf(out, "to scrape it, run: %sprometheus --config.file %s\n", enter, lab.PrometheusConfig(cfg.Dir))
 				}
 			}
 			return endedAsAsked(cmd.Context(), lab.Run(cmd.Context(), cfg))
@@ -146,5 +154,6 @@ the program etcd. A silent leader is then replaced after half of --lease.`,
 	f.Uint16Var(&webPort, "web-port", 0, "`port` of the web page (default: a free one)")
 	log.add(cmd)
 	verb.Require(cmd, "dir")
+	cmd.AddCommand(control.Commands(op)...)
 	return cmd
 }

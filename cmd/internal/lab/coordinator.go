@@ -2,14 +2,11 @@ package lab
 
 import (
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
-
-	"github.com/vishvananda/netns"
 
 	"fermata/protocol/identity"
 )
@@ -46,30 +43,22 @@ type etcdSettings struct {
 	LeaderTTL time.Duration `yaml:"leader_ttl,omitempty"`
 }
 
-// coordinatorIP returns the address of coordinator i, counted from 0. A single coordinator runs in the
-// lab's own namespace. Each of several has a namespace, so that it can be cut off.
-func (l *lab) coordinatorIP(i int) net.IP {
-	if l.cfg.Coordinators == 1 {
-		return hubAddress()
-	}
-	return headAddress(i)
-}
-
 func (l *lab) coordinatorAddresses() (all []string) {
-	for i := range l.cfg.Coordinators {
-		all = append(all, address(l.coordinatorIP(i), portCoordinator))
+	for _, p := range l.coordinators {
+		all = append(all, p.service)
 	}
 	return all
 }
 
-// startCoordinator starts coordinator i in the namespace ns, or in the lab's if ns is nil.
-func (l *lab) startCoordinator(i int, ns *netns.NsHandle) (*daemon, error) {
+// startCoordinator starts coordinator i, counted from 0.
+func (l *lab) startCoordinator(i int) (*daemon, error) {
+	at := l.coordinators[i]
 	certs := filepath.Join(l.layout.certs(), "coordinator")
 	s := coordinatorSettings{
 		Repository: l.cfg.Repository, KeyFile: RepositoryKeyFile(l.cfg.Dir), Lease: l.cfg.Lease,
-		Listen:      []string{"unix:" + l.layout.socket(i), l.coordinatorAddresses()[i]},
+		Listen:      []string{"unix:" + l.layout.socket(i), at.service},
 		Certificate: certs + ".crt", Key: certs + ".key", CA: filepath.Join(l.layout.certs(), identity.CACertFile),
-		Monitor: l.monitorSettings(l.coordinatorIP(i)),
+		Monitor: l.monitorSettings(at),
 	}
 	switch {
 	case l.cfg.runsEtcd():
@@ -92,7 +81,7 @@ func (l *lab) startCoordinator(i int, ns *netns.NsHandle) (*daemon, error) {
 	if err := writeSettings(config, s); err != nil {
 		return nil, err
 	}
-	return start(filepath.Base(dir), ns, l.cfg.command("coordinator", "--config", config),
+	return start(filepath.Base(dir), at.ns, l.command("coordinator", "--config", config),
 		filepath.Join(dir, "coordinator.log"), filepath.Join(dir, "coordinator.pid"))
 }
 

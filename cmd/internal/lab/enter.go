@@ -6,11 +6,19 @@ import (
 	"runtime"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/protocol/thread"
 )
 
 // namespaceMark is an environment variable that marks the process as running in the lab's
 // network namespace. EnterNamespace sets it.
 const namespaceMark = "FERMATA_LAB_NAMESPACE"
+
+// Privileged reports whether a lab of this process would have network namespaces. Root's always does, or fails.
+func Privileged() bool {
+	return os.Geteuid() == 0 || inOwnNamespace() ||
+		thread.Throwaway(func() error { return unix.Unshare(unix.CLONE_NEWNET) }) == nil
+}
 
 // EnterNamespace moves the process to a new network namespace. To do so, it executes the
 // program again, so it returns only on error. In the new process, it returns nil at once.

@@ -1,7 +1,7 @@
 // Package lab runs a complete Fermata installation on one machine: an etcd,
-// coordinators and several nodes, each in its own network namespace. It writes the
-// configuration files that an operator would write, and runs the usual daemons with
-// them.
+// coordinators and several nodes. It writes the configuration files that an operator
+// would write, and runs the usual daemons with them. With privileges, each node has its
+// own network namespace. Without them, all daemons have free ports on loopback.
 //
 // A lab that ends leaves no process, namespace or memory file behind. Only its
 // directory stays, so that the next lab there can restart clusters from the
@@ -9,7 +9,9 @@
 package lab
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -19,15 +21,18 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"go.yaml.in/yaml/v3"
+	"golang.org/x/sys/unix"
 
 	"fermata/cmd/internal/lab/labnet"
 	"fermata/imageio/repository"
 	"fermata/imageio/seal"
 	"fermata/nodeagent"
+	"fermata/nodeagent/lifecycle"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
 	"fermata/protocol/typed"
@@ -48,6 +53,11 @@ type Config struct {
 	Repository string   // default: below Dir
 	Etcd       []string // endpoints of an external etcd; default: an embedded etcd
 
+	// Rootless selects the lab of an ordinary user, which needs no namespace. It trusts no file that another user
+	// could have made, and its daemons and guests end with it, even if it is killed.
+	Rootless bool
+	Cache    string // a further directory in which nodes look for images that have moved
+
 	// Coordinators is 1 by default. Several cannot share an embedded etcd, so the lab then runs three
 	// members with the program etcd, unless Etcd is given.
 	Coordinators int
@@ -56,7 +66,7 @@ type Config struct {
 	// connected to one network. Specifications can use them as uplinks and bridges.
 	Bridges []string
 
-	// NAT lets guests reach the network namespace Outside, from OpenOutside, which Run then requires.
+	// NAT lets guests reach the network namespace Outside, from OpenOutside, which Run then requires unless Rootless.
 	NAT      bool
 	NATAllow []string // where to, as in nat_allow; default: all other machines
 	Outside  *os.File
@@ -72,8 +82,8 @@ type Config struct {
 
 	GuestMemory string // guest_memory of each agent
 
-	NodeMemoryMiB  int64 // each node's memory for guests; default 4096
-	NodeCaptureMiB int64 // each node's memory for copies of guest memory; default 1024
+	NodeMemoryMiB  int64 // each node's memory for guests; default 4096, or see fitMemory
+	NodeCaptureMiB int64 // each node's memory for copies of guest memory; default 1024, likewise
 	LazyMiBPerS    int64 // lazy_mib_per_s of each agent
 	NodeScratchMiB int64 // each node's scratch_mib
 	NodeTierMiB    int64 // size of each node's tier, in memory; default: none
@@ -89,17 +99,21 @@ type Config struct {
 	LogJSON  bool   // they log JSON
 	Logger   hclog.Logger
 
-	// Ready is called when all daemons have been started. The nodes may need another
-	// second to register. link logs a browser in to the web page, and is empty without Page.
+	// Ready is called when all daemons have been started. Unless Rootless, the nodes may need
+	// another second to register. link logs a browser in to the web page, and is empty without Page.
 	Ready func(socket, link string)
 }
 
 // command returns the command of a daemon, with the flags for its log.
-func (c *Config) command(args ...string) *exec.Cmd {
-	if c.LogJSON {
+func (l *lab) command(args ...string) *exec.Cmd {
+	if l.cfg.LogJSON {
 		args = append(args, "--log-json")
 	}
-	return exec.Command(c.Exe, append(args, "--log-level", c.LogLevel)...)
+	cmd := exec.Command(l.cfg.Exe, append(args, "--log-level", l.cfg.LogLevel)...)
+	if l.lifeline != nil {
+		cmd.Stdin, cmd.Env = l.lifeline, append(os.Environ(), lifelineMark+"=1")
+	}
+	return cmd
 }
 
 func (c *Config) applyDefaults() error {
@@ -128,18 +142,28 @@ func (c *Config) applyDefaults() error {
 		return fmt.Errorf("lab directory: %w", err)
 	}
 	if c.Repository == "" {
-		c.Repository = layout{c.Dir}.repository()
+		c.Repository = layoutOf(c.Dir).repository()
 	}
 	if c.Repository, err = typed.Abs(c.Repository); err != nil {
 		return fmt.Errorf("repository: %w", err)
 	}
-	if c.NodeMemoryMiB == 0 {
-		c.NodeMemoryMiB = 4096
+	guests, copies := int64(4096), int64(1024)
+	if c.Rootless {
+		var machine unix.Sysinfo_t
+		if err := unix.Sysinfo(&machine); err != nil {
+			return fmt.Errorf("read the size of this machine's memory: %w", err)
+		}
+		guests, copies = fitMemory(int64(machine.Totalram)*int64(machine.Unit)>>20, c.Nodes)
 	}
-	if c.NodeCaptureMiB == 0 {
-		c.NodeCaptureMiB = 1024
-	}
+	c.NodeMemoryMiB, c.NodeCaptureMiB = cmp.Or(c.NodeMemoryMiB, guests), cmp.Or(c.NodeCaptureMiB, copies)
 	return nil
+}
+
+// fitMemory divides a machine's memory among nodes, in MiB. Guests get half of it, which is what a tmpfs holds by
+// default (tmpfs(5)). An agent takes one and a half times its memory for copies, so a third is left to the user.
+func fitMemory(machine int64, nodes int) (guests, copies int64) {
+	each := machine / int64(max(nodes, 1))
+	return max(each/2, 1), max(each/8, 1)
 }
 
 // Validate returns an error that names all problems.
@@ -151,7 +175,7 @@ func (c *Config) Validate() error {
 	if c.Coordinators < 1 || c.Coordinators > maxCoordinators {
 		errs = append(errs, fmt.Errorf("--coordinators %d: want 1 to %d", c.Coordinators, maxCoordinators))
 	}
-	if _, err := exec.LookPath(etcdProgram); err != nil && c.runsEtcd() {
+	if _, err := exec.LookPath(etcdProgram); err != nil && c.runsEtcd() && !c.Rootless {
 		errs = append(errs, fmt.Errorf("--coordinators %d: %w; install etcd-server, or give --etcd", c.Coordinators, err))
 	}
 	for i, b := range c.Bridges {
@@ -168,7 +192,12 @@ func (c *Config) Validate() error {
 	if err := qemu.MemoryKind(c.GuestMemory).Validate(); err != nil {
 		errs = append(errs, fmt.Errorf("--guest-memory: %w", err))
 	}
-	return errors.Join(append(errs, layout{c.Dir}.check(), c.checkTraces(), c.checkStorage(), c.checkNAT())...)
+	if c.Rootless {
+		errs = append(errs, c.checkLoopback())
+	} else {
+		errs = append(errs, layoutOf(c.Dir).check())
+	}
+	return errors.Join(append(errs, c.checkTraces(), c.checkStorage(), c.checkNAT())...)
 }
 
 // Check returns an error if Run would refuse cfg. It changes nothing.
@@ -181,14 +210,17 @@ func Check(cfg Config) error {
 
 // lab is a running lab.
 type lab struct {
-	cfg    Config
-	layout layout
-	net    *underlay
+	cfg      Config
+	layout   layout
+	lifeline *os.File // the standard input of daemons; nil unless Rootless
+
+	coordinators, nodes []place
+	starting            atomic.Bool // a rootless lab is waiting for its nodes
 }
 
-// Run runs a lab until ctx ends. The caller must have called EnterNamespace.
+// Run runs a lab until ctx ends. Unless it is Rootless, the caller must have called EnterNamespace.
 func Run(ctx context.Context, cfg Config) (err error) {
-	if !inOwnNamespace() {
+	if !cfg.Rootless && !inOwnNamespace() {
 		return errors.New("run lab: the process is not in its own network namespace")
 	}
 	if err := cfg.applyDefaults(); err != nil {
@@ -197,42 +229,88 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	if err := cfg.Validate(); err != nil {
 		return err
 	}
-	l := &lab{cfg: cfg, layout: layout{cfg.Dir}}
-	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
+	l := &lab{cfg: cfg, layout: layoutOf(cfg.Dir)}
+	run := l.runPrivileged
+	if cfg.Rootless {
+		run = l.runRootless
+		unix.Umask(0o077) // the daemons inherit it
+		if err := makePrivate(cfg.Dir, "the lab's directory"); err != nil {
+			return err
+		}
+	} else if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return fmt.Errorf("create lab directory: %w", err)
 	}
 	lock, err := l.layout.lock()
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, lock.Close()) }()
-	if err := l.endEarlier(); err != nil {
+	return errors.Join(run(ctx), lock.Close())
+}
+
+func (l *lab) runPrivileged(ctx context.Context) (err error) {
+	if err := l.layout.endEarlier(); err != nil {
 		return err
 	}
 	// From here on, the lab removes everything outside its directory, however it ends.
 	defer func() { err = errors.Join(err, l.cleanUp()) }()
-	if err := os.MkdirAll(l.layout.memory(), 0o700); err != nil {
+	if err := os.MkdirAll(l.layout.memory, 0o700); err != nil {
 		return fmt.Errorf("create directory for guest memory: %w", err)
 	}
 	if err := l.prepare(ctx); err != nil {
 		return err
 	}
-	if l.net, err = newUnderlay(); err != nil {
+	u, err := newUnderlay()
+	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, l.net.Close()) }()
-	defer l.certificates().keep(ctx)()
+	return l.supervise(ctx, namespaces{u, &l.cfg})
+}
 
-	return l.supervise(ctx)
+func (l *lab) runRootless(ctx context.Context) (err error) {
+	local, err := l.settleLocal()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, local.Close()) }()
+	if err := errors.Join(makePrivate(l.cfg.Repository, "the repository"), l.layout.clear(ctx)); err != nil {
+		return err
+	}
+	scratch, err := memoryPlaces().Open("lab-" + rand.Text())
+	if err != nil {
+		return err
+	}
+	l.layout.memory = scratch.Memory
+	defer func() { err = errors.Join(err, l.cleanUp(), scratch.Close(context.WithoutCancel(ctx))) }()
+	var held *os.File
+	if l.lifeline, held, err = os.Pipe(); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, held.Close(), l.lifeline.Close()) }()
+	if err := l.prepare(ctx); err != nil {
+		return err
+	}
+	l.starting.Store(true)
+	return l.supervise(ctx, &loopback{})
 }
 
 // endEarlier ends the daemons that a killed lab left behind in this directory.
-func (l *lab) endEarlier() error {
+func (l layout) endEarlier() error {
 	var errs []error
-	for _, file := range labnet.PIDFiles(l.cfg.Dir) {
+	for _, file := range labnet.PIDFiles(l.dir) {
 		errs = append(errs, endEarlier(file, filepath.Dir(file)))
 	}
 	return errors.Join(errs...)
+}
+
+// endHelpers ends the processes that outlive the agents.
+func (l layout) endHelpers(ctx context.Context) (err error) {
+	nodes, _ := os.ReadDir(filepath.Join(l.local, "nodes")) // there may be none yet
+	for _, node := range nodes {
+		if node.IsDir() {
+			err = errors.Join(err, nodeagent.EndHelpers(ctx, l.state(node.Name())))
+		}
+	}
+	return err
 }
 
 // cleanUp ends the guests and helpers whose agent was not there to do it, because it was just being started
@@ -240,18 +318,15 @@ func (l *lab) endEarlier() error {
 func (l *lab) cleanUp() error {
 	ctx, cancel := context.WithTimeout(context.Background(), stopBudget)
 	defer cancel()
-	ended, err := qemu.EndStrays(ctx, l.layout.memory())
+	ended, err := qemu.EndStrays(ctx, l.layout.memory)
 	if err != nil {
 		return err
 	}
 	if ended > 0 {
 		l.cfg.Logger.Warn("ended guests that had no agent", "guests", ended)
 	}
-	var errs []error
-	for i := range l.cfg.Nodes {
-		errs = append(errs, nodeagent.EndHelpers(ctx, l.layout.state(nodeName(i))))
-	}
-	if err := os.RemoveAll(l.layout.memory()); err != nil {
+	errs := []error{l.layout.endHelpers(ctx)}
+	if err := os.RemoveAll(l.layout.memory); err != nil {
 		errs = append(errs, fmt.Errorf("remove guest memory: %w", err))
 	}
 	return errors.Join(errs...)
@@ -268,14 +343,16 @@ func (l *lab) prepare(ctx context.Context) error {
 		}
 	}
 	cache := l.layout.containers()
-	if err := errors.Join(os.MkdirAll(cache, 0o700), os.Chmod(cache, os.ModeSticky|0o777)); err != nil {
+	if err := os.MkdirAll(cache, 0o700); err != nil {
 		return fmt.Errorf("create the cache of containers: %w", err)
 	}
-	if err := l.layout.writeLauncher(l.cfg.Nodes); err != nil {
-		return err
-	}
-	if err := l.writePrometheusConfig(); err != nil {
-		return err
+	if !l.cfg.Rootless { // other users may run jobs
+		if err := os.Chmod(cache, os.ModeSticky|0o777); err != nil {
+			return fmt.Errorf("create the cache of containers: %w", err)
+		}
+		if err := l.layout.writeLauncher(l.cfg.Nodes); err != nil {
+			return err
+		}
 	}
 	key, err := l.repositoryKey()
 	if err != nil {
@@ -348,40 +425,47 @@ type agentSettings struct {
 
 	AllowedPaths []string `yaml:"allowed_paths"`
 	JobsDir      string   `yaml:"jobs_dir"`
+	Cgroup       string   `yaml:"cgroup,omitempty"`
 
 	Monitor monitorSettings `yaml:",inline"`
 }
 
-func (l *lab) startAgent(name string, n host) (*daemon, error) {
+func (l *lab) startAgent(name string, n place) (*daemon, error) {
 	dir, certs := l.layout.node(name), filepath.Join(l.layout.certs(), name)
 	config := filepath.Join(dir, "agent.yaml")
 	bridges := map[string]string{}
 	for _, b := range l.cfg.Bridges {
 		bridges[b] = b
 	}
-	err := writeSettings(config, agentSettings{
-		Name: name, StateDir: l.layout.state(name), MemoryDir: filepath.Join(l.layout.memory(), name),
-		Repository: l.cfg.Repository, KeyFile: RepositoryKeyFile(l.cfg.Dir), Listen: address(n.addr, portAgent), FabricListen: address(n.addr, portFabric),
+	s := agentSettings{
+		Name: name, StateDir: l.layout.state(name), MemoryDir: filepath.Join(l.layout.memory, name),
+		Repository: l.cfg.Repository, KeyFile: RepositoryKeyFile(l.cfg.Dir), Listen: n.service, FabricListen: n.fabric,
 		Coordinators: l.coordinatorAddresses(),
 		Certificate:  certs + ".crt", Key: certs + ".key", CA: filepath.Join(l.layout.certs(), identity.CACertFile),
 		MemoryMiB: l.cfg.NodeMemoryMiB, CaptureMiB: l.cfg.NodeCaptureMiB, Bridges: bridges,
 		FabricPlaintext: l.cfg.FabricPlaintext, NoPacing: l.cfg.NoPacing, NoReferences: l.cfg.NoReferences, LazyMiBPerS: l.cfg.LazyMiBPerS,
 		// Allow every path: only the user who runs the lab has its operator's certificate, and
-		// that user is root on this machine anyway. Nodes search for moved images only in the others.
+		// the agents have that user's rights. Nodes search for moved images only in the others.
 		AllowedPaths: []string{"/", l.layout.containers()},
 		ScratchMiB:   l.cfg.NodeScratchMiB,
 		GuestMemory:  l.cfg.GuestMemory,
 		Tier:         l.tierSettings(name),
 		Storage:      l.storageSettings(),
 		JobsDir:      filepath.Join(dir, "jobs"),
-		Monitor:      l.monitorSettings(n.addr),
-	})
-	if err != nil {
+		Monitor:      l.monitorSettings(n),
+	}
+	if l.cfg.Rootless {
+		s.Cgroup = lifecycle.NoCgroup
+	}
+	if l.cfg.Cache != "" {
+		s.AllowedPaths = append(s.AllowedPaths, l.cfg.Cache)
+	}
+	if err := writeSettings(config, s); err != nil {
 		return nil, err
 	}
-	cmd := l.cfg.command("agent", "--config", config, "--destroy-on-sigint")
+	cmd := l.command("agent", "--config", config, "--destroy-on-sigint")
 	l.offerNAT(cmd)
-	return start("agent of "+name, &n.ns, cmd, filepath.Join(dir, "agent.log"), filepath.Join(dir, "agent.pid"))
+	return start("agent of "+name, n.ns, cmd, filepath.Join(dir, "agent.log"), filepath.Join(dir, "agent.pid"))
 }
 
 func address(ip net.IP, port int) string { return net.JoinHostPort(ip.String(), strconv.Itoa(port)) }

@@ -19,7 +19,7 @@ func TestRun_FailureLeavesNothingOutsideItsDirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg := Config{Dir: filepath.Join(dir, "lab"), Repository: filepath.Join(file, "repository")}
-	memory := layout{cfg.Dir}.memory()
+	memory := layoutOf(cfg.Dir).memory
 	guest, end := disguised(t, filepath.Join(dir, "qemu-system-test"), filepath.Join(memory, "n1", "ram"))
 	err := Run(t.Context(), cfg)
 	if err == nil || !strings.Contains(err.Error(), "not a directory") {

@@ -10,7 +10,7 @@ import (
 )
 
 func TestLauncher_StartsAProcessOnEachNodeOfTheJob(t *testing.T) {
-	l := layout{filepath.Join(t.TempDir(), "a lab")}
+	l := layoutOf(filepath.Join(t.TempDir(), "a lab"))
 	for node, job := range map[string]string{"n1": "8", "n2": "7", "n3": "7"} {
 		dir := filepath.Join(l.node(node), "jobs", job)
 		must(t, os.MkdirAll(dir, 0o755))

@@ -24,26 +24,36 @@ const (
 	portEtcdPeer    = 7440            // likewise
 )
 
-// layout returns the paths of a lab's files. dir is the lab's directory.
-type layout struct{ dir string }
+// layout returns the paths of a lab's files.
+type layout struct {
+	dir    string // the lab's directory
+	local  string // for what needs a local disk and a short path; see LocalDir
+	memory string // for the guest memory of all nodes, on a tmpfs
+}
+
+// layoutOf returns the layout of a lab with privileges. A rootless one chooses local and memory when it starts.
+func layoutOf(dir string) layout {
+	sum := sha256.Sum256([]byte(dir))
+	return layout{dir: dir, local: dir, memory: filepath.Join("/dev/shm", "fermata-lab-"+hex.EncodeToString(sum[:6]))}
+}
 
 func (l layout) certs() string      { return filepath.Join(l.dir, "certs") }
 func (l layout) containers() string { return filepath.Join(l.dir, site.LabCache) }
-func (l layout) etcd() string       { return filepath.Join(l.dir, "etcd") }
+func (l layout) etcd() string       { return filepath.Join(l.local, "etcd") }
 func (l layout) repository() string { return filepath.Join(l.dir, "repository") }
 
 // RepositoryDir returns the default directory of the repository of the lab in dir.
-func RepositoryDir(dir string) string { return layout{dir}.repository() }
+func RepositoryDir(dir string) string { return layoutOf(dir).repository() }
 
 // CoordinatorConfig returns the configuration file of the first coordinator of the lab in dir.
 func CoordinatorConfig(dir string) string {
-	return filepath.Join(layout{dir}.coordinator(0), "coordinator.yaml")
+	return filepath.Join(layoutOf(dir).coordinator(0), "coordinator.yaml")
 }
 
 // RepositoryKeyFile returns the file with the repository key of the lab in dir, or an empty
 // string if there is none.
 func RepositoryKeyFile(dir string) string {
-	path := layout{dir}.repositoryKey()
+	path := layoutOf(dir).repositoryKey()
 	if _, err := os.Stat(path); err != nil {
 		return ""
 	}
@@ -55,7 +65,7 @@ func (l layout) repositoryKey() string { return filepath.Join(l.dir, "repository
 // node returns the directory of a node.
 func (l layout) node(name string) string { return filepath.Join(l.dir, "nodes", name) }
 
-func (l layout) state(node string) string { return filepath.Join(l.node(node), "state") }
+func (l layout) state(node string) string { return filepath.Join(l.local, "nodes", node, "state") }
 
 // coordinator returns the directory of coordinator i, counted from 0, and socket the path at which it listens.
 func (l layout) coordinator(i int) string {
@@ -65,17 +75,12 @@ func (l layout) coordinator(i int) string {
 	return filepath.Join(l.dir, fmt.Sprint("coordinator", i+1))
 }
 
-func (l layout) socket(i int) string { return l.coordinator(i) + ".sock" }
+func (l layout) socket(i int) string {
+	return filepath.Join(l.local, filepath.Base(l.coordinator(i))+".sock")
+}
 
 func (l layout) etcdMember(i int) string {
 	return filepath.Join(l.dir, "etcd-members", fmt.Sprint("e", i+1))
-}
-
-// memory returns the directory for the guest memory of all nodes. It is outside dir, because
-// guest memory must be on a tmpfs.
-func (l layout) memory() string {
-	sum := sha256.Sum256([]byte(l.dir))
-	return filepath.Join("/dev/shm", "fermata-lab-"+hex.EncodeToString(sum[:6]))
 }
 
 // nodeName returns the name of node i, which is n1 for i = 0.

@@ -2,7 +2,6 @@ package lab
 
 import (
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -24,9 +23,9 @@ type monitorSettings struct {
 	} `yaml:"traces,omitempty"`
 }
 
-func (l *lab) monitorSettings(at net.IP) (s monitorSettings) {
+func (l *lab) monitorSettings(at place) (s monitorSettings) {
 	if l.cfg.Metrics {
-		s.Metrics.Listen, s.Metrics.Pprof = address(at, portMetrics), true
+		s.Metrics.Listen, s.Metrics.Pprof = at.metrics, true
 	}
 	s.Traces.Endpoint = l.cfg.Traces
 	return s
@@ -34,7 +33,7 @@ func (l *lab) monitorSettings(at net.IP) (s monitorSettings) {
 
 // checkTraces refuses a collector that the daemons could not reach from their namespaces.
 func (c *Config) checkTraces() error {
-	if c.Traces != "" && !strings.HasPrefix(c.Traces, "unix:/") {
+	if c.Traces != "" && !c.Rootless && !strings.HasPrefix(c.Traces, "unix:/") {
 		return fmt.Errorf("--traces %s: want unix:/PATH, because the lab has a network of its own", c.Traces)
 	}
 	return nil
@@ -49,16 +48,16 @@ func (l *lab) writePrometheusConfig() error {
 	}
 	text := []byte("global: {scrape_interval: 5s, evaluation_interval: 5s}\nscrape_configs:\n")
 	certs := l.layout.certs()
-	job := func(role identity.Role, count int, at func(int) net.IP) {
+	job := func(role identity.Role, daemons []place) {
 		text = fmt.Appendf(text, "- job_name: fermata-%s\n  scheme: https\n  tls_config:\n    server_name: %s\n"+
 			"    ca_file: %q\n    cert_file: %q\n    key_file: %q\n  static_configs:\n  - targets:\n",
 			role, role.HostName(), filepath.Join(certs, identity.CACertFile),
 			filepath.Join(certs, "viewer.crt"), filepath.Join(certs, "viewer.key"))
-		for i := range count {
-			text = fmt.Appendf(text, "    - %s\n", address(at(i), portMetrics))
+		for _, at := range daemons {
+			text = fmt.Appendf(text, "    - %s\n", at.metrics)
 		}
 	}
-	job(identity.RoleCoordinator, l.cfg.Coordinators, l.coordinatorIP)
-	job(identity.RoleAgent, l.cfg.Nodes, nodeAddress)
+	job(identity.RoleCoordinator, l.coordinators)
+	job(identity.RoleAgent, l.nodes)
 	return os.WriteFile(PrometheusConfig(l.cfg.Dir), text, 0o600)
 }

@@ -79,8 +79,8 @@ func inheritOutside(fd int) (*os.File, error) {
 
 // offerNAT hands the command of an agent what GatewaySite takes.
 func (l *lab) offerNAT(agent *exec.Cmd) {
-	agent.Env = append(os.Environ(), natMark+"="+strings.Join(l.cfg.NATAllow, ","))
-	if l.cfg.NAT {
+	agent.Env = append(agent.Environ(), natMark+"="+strings.Join(l.cfg.NATAllow, ","))
+	if l.cfg.NAT && !l.cfg.Rootless {
 		agent.ExtraFiles = []*os.File{l.cfg.Outside}
 	}
 }
@@ -89,10 +89,12 @@ func (l *lab) offerNAT(agent *exec.Cmd) {
 // once, before inherited descriptors are closed.
 func GatewaySite(configured gateway.Site) (site gateway.Site, err error) {
 	site = configured
-	site.InLab = inOwnNamespace()
+	site.InLab = inOwnNamespace() || hasLifeline()
 	if rules := os.Getenv(natMark); site.InLab && rules != "" {
 		site.NATAllow, site.NATForJobs = strings.Split(rules, ","), true
-		site.NATNamespace, err = inheritOutside(agentOutsideFD)
+		if !hasLifeline() { // a rootless lab has never left the outside
+			site.NATNamespace, err = inheritOutside(agentOutsideFD)
+		}
 	}
 	return site, err
 }

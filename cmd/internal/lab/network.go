@@ -15,6 +15,47 @@ import (
 	"fermata/protocol/thread"
 )
 
+// network connects the daemons of a lab. It has two kinds: namespaces and loopback.
+type network interface {
+	// coordinator and node make the place of a daemon, counted from 0.
+	coordinator(i int) (place, error)
+	node(i int) (place, error)
+	Close() error
+}
+
+// place is where a daemon runs, and the addresses at which it may listen.
+type place struct {
+	ns                       *netns.NsHandle // nil: that of the lab
+	service, fabric, metrics string
+}
+
+// namespaces is the network of a lab with privileges.
+type namespaces struct {
+	*underlay
+	cfg *Config
+}
+
+// coordinator puts a single one in the lab's own namespace. Each of several has a namespace, so that it can be cut off.
+func (n namespaces) coordinator(i int) (place, error) {
+	if n.cfg.Coordinators == 1 {
+		return placeAt(nil, hubAddress(), portCoordinator), nil
+	}
+	h, err := n.addHost(fmt.Sprint("head", i+1), headAddress(i))
+	return placeAt(&h.ns, h.addr, portCoordinator), err
+}
+
+func (n namespaces) node(i int) (place, error) {
+	h, err := n.addHost(fmt.Sprint("node", i+1), nodeAddress(i))
+	for j := 0; err == nil && j < len(n.cfg.Bridges); j++ {
+		err = addBridge(h, n.cfg.Nodes, j, n.cfg.Bridges[j])
+	}
+	return placeAt(&h.ns, h.addr, portAgent), err
+}
+
+func placeAt(ns *netns.NsHandle, ip net.IP, service int) place {
+	return place{ns: ns, service: address(ip, service), fabric: address(ip, portFabric), metrics: address(ip, portMetrics)}
+}
+
 // underlay is the network between the lab's nodes. It consists of a bridge in the lab's
 // network namespace, and a namespace for each node that a veth pair connects to the bridge.
 // The namespaces have no names, so the kernel removes each with its last process.

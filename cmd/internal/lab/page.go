@@ -12,7 +12,6 @@ import (
 
 	"fermata/cmd/internal/remote"
 	"fermata/coordinator/web/front"
-	"fermata/protocol/client"
 )
 
 // pageMark is an environment variable with the descriptor that ListenOutside leaves to the new process.
@@ -20,8 +19,8 @@ const pageMark = "FERMATA_LAB_PAGE"
 
 // ListenOutside listens for browsers on the loopback of this machine, which the lab's own network cannot reach. Call
 // it before EnterNamespace. In the first process it returns nil, and in the new one the listener, or nil if the first
-// call has failed.
-func ListenOutside(port uint16) (net.Listener, error) {
+// call has failed. A rootless lab has only one process.
+func ListenOutside(port uint16, rootless bool) (net.Listener, error) {
 	if inOwnNamespace() {
 		fd, err := strconv.Atoi(os.Getenv(pageMark))
 		if err != nil {
@@ -34,6 +33,9 @@ func ListenOutside(port uint16) (net.Listener, error) {
 	l, err := front.Listen(port)
 	if err != nil {
 		return nil, err
+	}
+	if rootless {
+		return l, nil
 	}
 	f, err := l.File()
 	if err := errors.Join(err, l.Close()); err != nil {
@@ -52,10 +54,7 @@ func (l *lab) servePage(ctx context.Context) (link string, stop func()) {
 	if l.cfg.Page == nil {
 		return "", func() {}
 	}
-	pages := &remote.Browser{Target: func() (remote.Target, error) {
-		c := client.Lab(l.cfg.Dir)
-		return remote.Target{Addresses: c.Addresses, Files: c.Files}, nil
-	}}
+	pages := &remote.Browser{Target: func() (remote.Target, error) { return remote.TargetOf(l.cfg.Dir), nil }}
 	local := front.NewLocal(l.cfg.Page, pages.Browse)
 	ctx, cancel := context.WithCancel(ctx)
 	var serving sync.WaitGroup

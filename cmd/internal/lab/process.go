@@ -3,6 +3,7 @@ package lab
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"strconv"
@@ -98,21 +99,14 @@ func endEarlier(pidFile, config string) error {
 	if err != nil || pid <= 1 {
 		return os.Remove(pidFile)
 	}
-	pidfd, err := unix.PidfdOpen(pid, 0)
-	if errors.Is(err, unix.ESRCH) {
+	pidfd, err := interrupt(pid, config)
+	if errors.Is(err, errNotOurs) {
 		return os.Remove(pidFile)
 	}
 	if err != nil {
-		return fmt.Errorf("look for an earlier lab: %w", err)
-	}
-	defer unix.Close(pidfd)
-	cmdline, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-	if err != nil || !strings.Contains(string(cmdline), config) {
-		return os.Remove(pidFile)
-	}
-	if err := unix.PidfdSendSignal(pidfd, unix.SIGINT, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
 		return fmt.Errorf("end process %d of an earlier lab: %w", pid, err)
 	}
+	defer unix.Close(pidfd)
 	ended, err := descriptor.Readable(pidfd, stopBudget)
 	if err != nil {
 		return fmt.Errorf("wait for process %d of an earlier lab: %w", pid, err)
@@ -121,4 +115,47 @@ func endEarlier(pidFile, config string) error {
 		return fmt.Errorf("process %d of an earlier lab has not ended within %s; kill it", pid, stopBudget)
 	}
 	return os.Remove(pidFile)
+}
+
+var errNotOurs = errors.New("no process of the lab has that ID on this machine")
+
+// interrupt sends SIGINT to a process that has word in its command line. It returns a pidfd, which the caller closes.
+func interrupt(pid int, word string) (pidfd int, err error) {
+	pidfd, err = unix.PidfdOpen(pid, 0)
+	// After a reboot, the ID may also be that of a thread, for which the error depends on the version of Linux.
+	if errors.Is(err, unix.ESRCH) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) {
+		return -1, errNotOurs
+	}
+	if err != nil {
+		return -1, err
+	}
+	if cmdline, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)); !strings.Contains(string(cmdline), word) {
+		err = errNotOurs
+	} else if err = unix.PidfdSendSignal(pidfd, unix.SIGINT, nil, 0); err == nil || errors.Is(err, unix.ESRCH) {
+		return pidfd, nil
+	}
+	return -1, errors.Join(err, unix.Close(pidfd))
+}
+
+// Terminate tells the process of the lab in dir to end, and does not wait. It spares any other process with that ID.
+func Terminate(pid int, dir string) error {
+	pidfd, err := interrupt(pid, dir)
+	if err != nil {
+		return fmt.Errorf("signal process %d: %w", pid, err)
+	}
+	return unix.Close(pidfd)
+}
+
+// LastLine returns the end of a log, where a daemon says why it has failed. It is empty if there is nothing to read.
+func LastLine(log string) string {
+	f, err := os.Open(log)
+	if err != nil {
+		return ""
+	}
+	defer f.Close()
+	const most = 4096
+	_, _ = f.Seek(-most, io.SeekEnd) // fails if the file is shorter
+	end, _ := io.ReadAll(io.LimitReader(f, most))
+	text := strings.TrimSpace(string(end))
+	return text[strings.LastIndex(text, "\n")+1:]
 }

@@ -4,9 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
-
-	"github.com/vishvananda/netns"
 
 	"fermata/protocol/wait"
 )
@@ -24,49 +23,52 @@ type tier struct {
 
 // supervise runs the daemons until ctx ends. It then stops the agents, the coordinators and etcd, in this
 // order.
-func (l *lab) supervise(ctx context.Context) error {
-	tiers, err := l.connect()
+func (l *lab) supervise(ctx context.Context, net network) (err error) {
+	defer func() { err = errors.Join(err, net.Close()) }()
+	tiers, err := l.connect(net)
 	if err != nil {
 		return err
 	}
+	defer l.certificates().keep(ctx)()
 	ctx, fail := context.WithCancel(ctx)
 	defer fail()
 	return l.runTiers(ctx, fail, tiers)
 }
 
-// connect creates the hosts on the lab's network, and returns their daemons. Each tier needs the one before.
-func (l *lab) connect() ([]tier, error) {
+// connect gives the daemons their places on the network, and returns them. Each tier needs the one before.
+func (l *lab) connect(net network) ([]tier, error) {
 	etcd, coordinators, agents := tier{vital: true}, tier{vital: true}, tier{}
 	for i := 0; l.cfg.runsEtcd() && i < etcdMembers; i++ {
 		etcd.starts = append(etcd.starts, func() (*daemon, error) { return l.startEtcd(i) })
 	}
 	for i := range l.cfg.Coordinators {
-		var ns *netns.NsHandle
-		if l.cfg.Coordinators > 1 {
-			h, err := l.net.addHost(fmt.Sprint("head", i+1), headAddress(i))
-			if err != nil {
-				return nil, err
-			}
-			ns = &h.ns
-		}
-		coordinators.starts = append(coordinators.starts, func() (*daemon, error) { return l.startCoordinator(i, ns) })
-	}
-	for i := range l.cfg.Nodes {
-		h, err := l.net.addHost(fmt.Sprint("node", i+1), nodeAddress(i))
-		for j := 0; err == nil && j < len(l.cfg.Bridges); j++ {
-			err = addBridge(h, l.cfg.Nodes, j, l.cfg.Bridges[j])
-		}
+		at, err := net.coordinator(i)
 		if err != nil {
 			return nil, err
 		}
-		agents.starts = append(agents.starts, func() (*daemon, error) { return l.startAgent(nodeName(i), h) })
+		l.coordinators = append(l.coordinators, at)
+		coordinators.starts = append(coordinators.starts, func() (*daemon, error) { return l.startCoordinator(i) })
 	}
-	return []tier{etcd, coordinators, agents}, nil
+	for i := range l.cfg.Nodes {
+		at, err := net.node(i)
+		if err != nil {
+			return nil, err
+		}
+		l.nodes = append(l.nodes, at)
+		agents.starts = append(agents.starts, func() (*daemon, error) { return l.startAgent(nodeName(i), at) })
+	}
+	return []tier{etcd, coordinators, agents}, l.writePrometheusConfig()
 }
 
 // runTiers runs the first tier for as long as the others run, and the last one until ctx ends. fail ends ctx.
 func (l *lab) runTiers(ctx context.Context, fail func(), tiers []tier) error {
 	if len(tiers) == 0 {
+		if l.cfg.Rootless {
+			if err := l.awaitNodes(ctx); err != nil && ctx.Err() == nil {
+				return err
+			}
+			l.starting.Store(false)
+		}
 		link, stop := l.servePage(ctx)
 		defer stop()
 		if ctx.Err() == nil && l.cfg.Ready != nil {
@@ -110,6 +112,8 @@ func (l *lab) keep(ctx context.Context, p *daemon, start func() (*daemon, error)
 		switch {
 		case p.killed():
 			l.cfg.Logger.Warn("daemon was killed, starting it again", "daemon", p.name, "reason", p.err)
+		case l.starting.Load() && p.err != nil:
+			return fmt.Errorf("the %s cannot start: %s (see %s)", p.name, strings.TrimPrefix(LastLine(p.log), "fermata: "), p.log)
 		case vital && p.err == nil:
 			return fmt.Errorf("the %s was told to end (see %s)", p.name, p.log)
 		case vital:

@@ -21,7 +21,7 @@ func (l *lab) tierSettings(node string) *tierSettings {
 	if l.cfg.NodeTierMiB == 0 {
 		return nil
 	}
-	return &tierSettings{Dir: filepath.Join(l.layout.memory(), node+".tier"), SizeMiB: l.cfg.NodeTierMiB}
+	return &tierSettings{Dir: filepath.Join(l.layout.memory, node+".tier"), SizeMiB: l.cfg.NodeTierMiB}
 }
 
 func (l *lab) storageSettings() *storageSettings {

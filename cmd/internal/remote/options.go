@@ -78,16 +78,16 @@ type machineConfig struct {
 
 // Resolve combines the sources. Flags override the environment, which overrides the
 // machine's configuration. Of two flags or two variables, a coordinator address
-// overrides a lab.
+// overrides a lab. Without any of these, an ordinary user's commands go to OwnLab.
 func (o Options) Resolve(getenv func(string) string) (Target, error) {
 	if id := getenv(EnvJob); id != "" && len(o.Coordinator) == 0 && o.Lab == "" && o.Cert == "" {
 		job, err := JobsDir(getenv).Find(JobID(id))
 		return JobTarget(job), err
 	}
-	dir := o.ConfigDir
-	if dir == "" {
-		dir = ConfigDir
+	if lab, applies := o.OwnLab(getenv); applies {
+		return o.resolveOwn(lab)
 	}
+	dir := first(o.ConfigDir, ConfigDir)
 	machine, err := readMachineConfig(filepath.Join(dir, "operator.yaml"), getenv)
 	if err != nil {
 		return Target{}, err
@@ -99,8 +99,7 @@ func (o Options) Resolve(getenv func(string) string) (Target, error) {
 	t := Target{Plaintext: o.Plaintext, Addresses: firstList(
 		o.Coordinator, labAddress(o.Lab), named, labAddress(getenv(EnvLab)), machine.Coordinator)}
 	if len(t.Addresses) == 0 {
-		return Target{}, fault.New(fault.Invalid, "no coordinator: name it with --coordinator or --lab, %s or %s, or in %s",
-			EnvCoordinator, EnvLab, filepath.Join(dir, "operator.yaml"))
+		return Target{}, o.noCoordinator()
 	}
 	if err := t.config().Check(); err != nil {
 		return Target{}, err
@@ -122,6 +121,11 @@ func (o Options) Resolve(getenv func(string) string) (Target, error) {
 	}
 	t.Files = identity.Files{Cert: first(o.Cert, files.Cert), Key: first(o.Key, files.Key), CA: first(o.CA, files.CA)}
 	return t, nil
+}
+
+func (o Options) noCoordinator() error {
+	return fault.New(fault.Invalid, "no coordinator: name it with --coordinator or --lab, %s or %s, or in %s",
+		EnvCoordinator, EnvLab, filepath.Join(first(o.ConfigDir, ConfigDir), "operator.yaml"))
 }
 
 func readMachineConfig(path string, getenv func(string) string) (c machineConfig, err error) {

@@ -141,6 +141,9 @@ you give with --from-key-file or --from-key-command.`,
 			if err != nil {
 				return err
 			}
+			if err := o.provideLab(c.Context(), &f); err != nil {
+				return err
+			}
 			return o.onRepository(c.Context(), &f, "import checkpoint", "the import is abandoned, and no checkpoint is added", func(ctx context.Context, r *repository.Repository, m *meter) error {
 				from := o.Env.Stdin
 				if file != "-" {

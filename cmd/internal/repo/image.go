@@ -101,6 +101,9 @@ a qcow2 header to its raw disk.`,
 		Example: "  fermata image add debian debian-12-generic-amd64.qcow2",
 		Args:    verb.Names("NAME", "FILE"),
 		RunE: func(c *cobra.Command, args []string) error {
+			if err := o.provideLab(c.Context(), &f); err != nil {
+				return err
+			}
 			return o.onRepository(c.Context(), &f, "add image "+args[0], "the image stays unfinished; add it again, or remove it", func(ctx context.Context, r *repository.Repository, m *meter) error {
 				img, err := addImage(ctx, r, args[0], args[1], format, force, m.bytes("add"))
 				if err != nil {

@@ -17,6 +17,8 @@ import (
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/config"
 	"fermata/cmd/internal/lab"
+	"fermata/cmd/internal/lab/control"
+	"fermata/cmd/internal/lab/ownlab"
 	"fermata/cmd/internal/progress"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
@@ -102,7 +104,7 @@ func (f *repositoryFlags) keyOr(o *operator, otherwise config.Key) config.Key {
 }
 
 // resolve returns where the repository is. Flags override the environment, which overrides
-// the configuration of this machine's daemons.
+// the configuration of this machine's daemons. The user's own lab comes last.
 func (f *repositoryFlags) resolve(o *operator) (config.Repository, error) {
 	getenv := o.Env.Getenv
 	ofLab := func(dir string) (config.Repository, error) {
@@ -120,12 +122,27 @@ func (f *repositoryFlags) resolve(o *operator) (config.Repository, error) {
 	case getenv(remote.EnvLab) != "":
 		return ofLab(getenv(remote.EnvLab))
 	}
+	none := fault.New(fault.Invalid, "no repository: name it with --repository or --lab, %s or %s, or in %s",
+		envRepository, remote.EnvLab, filepath.Join(remote.ConfigDir, "agent.yaml"))
+	if own, applies := o.Remote.OwnLab(getenv); applies { // which need not run
+		if state, _, err := own.Look(); err != nil || state == ownlab.Absent {
+			return config.Repository{}, cmp.Or(err, fault.WithHint(none, remote.StartLab))
+		}
+		return ofLab(own.Dir)
+	}
 	here, err := config.RepositoryHere()
 	if err == nil && here.Dir == "" {
-		err = fault.New(fault.Invalid, "no repository: name it with --repository or --lab, %s or %s, or in %s",
-			envRepository, remote.EnvLab, filepath.Join(remote.ConfigDir, "agent.yaml"))
+		err = none
 	}
 	return here, err
+}
+
+// provideLab starts the user's own lab, which makes its repository, unless another repository is named.
+func (o *operator) provideLab(ctx context.Context, f *repositoryFlags) error {
+	if f.dir != "" || o.Env.Getenv(envRepository) != "" {
+		return nil
+	}
+	return control.Provide(ctx, o.Operator)
 }
 
 // meter shows the progress of a long operation on a repository.

@@ -1,6 +1,11 @@
 package rootless
 
-import "golang.org/x/sys/unix"
+import (
+	"errors"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+)
 
 // kind is the kind of a file system.
 type kind int
@@ -35,4 +40,12 @@ func kindOf(dir string) kind {
 		return shared
 	}
 	return onDisk
+}
+
+// Shared reports whether other machines may have a directory, too. It need not exist yet.
+func Shared(dir string) bool {
+	for errors.Is(unix.Access(dir, unix.F_OK), unix.ENOENT) && dir != filepath.Dir(dir) {
+		dir = filepath.Dir(dir)
+	}
+	return kindOf(dir) == shared
 }

@@ -71,14 +71,26 @@ func (h Home) Sub(name string) (string, error) {
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return "", fault.WithHint(fault.Wrap(fault.Denied, err, "use the private directory"), placeOf(dir).Elsewhere)
 	}
+	return dir, checkSub(dir)
+}
+
+// Check refuses what Make and Sub would, but changes nothing.
+func (h Home) Check(name string) error {
+	if err := placeOf(string(h)).Check(); err != nil {
+		return err
+	}
+	return checkSub(filepath.Join(string(h), name))
+}
+
+func checkSub(dir string) error {
 	var st unix.Stat_t
 	if err := unix.Lstat(dir, &st); err != nil {
-		return "", &fs.PathError{Op: "look at", Path: dir, Err: err}
+		return &fs.PathError{Op: "look at", Path: dir, Err: err}
 	} else if !isPrivate(st) {
-		return "", fault.WithHint(fault.New(fault.Denied, "%s must be a directory of yours with the mode 700",
+		return fault.WithHint(fault.New(fault.Denied, "%s must be a directory of yours with the mode 700",
 			text.Shown(dir)), "correct that, or "+placeOf(dir).Elsewhere)
 	}
-	return dir, nil
+	return nil
 }
 
 func isPrivate(st unix.Stat_t) bool {
