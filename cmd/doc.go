@@ -30,6 +30,7 @@
 //	tasks       how a job's tasks lie on its guests, and the srun that starts them there
 //	doctor      the checks of a machine, and of its repository's file system
 //	lab         a complete installation on one machine
+//	private     the coordinator and agents that a job brings along, where none are installed
 //	rootless    the directories and ports of daemons that an ordinary user runs
 //	safepath    whether other users could replace a directory
 //	monitor     metrics, health checks, traces and systemd's notifications of a process

@@ -1,26 +1,24 @@
 package batch
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
-	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"fermata/cmd/internal/attempt"
+	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/private"
 	"fermata/cmd/internal/share/sitefs"
 	"fermata/cmd/internal/slurm"
 	"fermata/cmd/internal/verb"
@@ -38,7 +36,7 @@ const (
 )
 
 func newAnchorCommand(o *verb.Operator) *cobra.Command {
-	var untilEOF bool
+	a := anchor{env: o.Env}
 	c := &cobra.Command{
 		Use:   "anchor DIRECTORY ID ATTEMPT [TREE...]",
 		Short: "Stand for a job on one of its nodes",
@@ -49,143 +47,132 @@ Guests join the control groups of this process, and read each TREE through it.
 		Args: func(c *cobra.Command, args []string) error {
 			return verb.Names("DIRECTORY", "ID", "ATTEMPT")(c, args[:min(len(args), 3)])
 		},
-		RunE: func(c *cobra.Command, args []string) error {
-			signals := o.Env.TakeSignals(syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGHUP, syscall.SIGPIPE)
-			number, err := strconv.ParseInt(args[2], 10, 64)
-			if err != nil || number < 1 {
+		RunE: func(c *cobra.Command, args []string) (err error) {
+			a.signals = o.Env.TakeSignals(syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGHUP, syscall.SIGPIPE)
+			if a.attempt, err = strconv.ParseInt(args[2], 10, 64); err != nil || a.attempt < 1 {
 				return fault.New(fault.Invalid, "attempt %q: want a positive number", args[2])
 			}
-			trees, err := treesOf(args[3:])
-			if err != nil {
+			if a.trees, err = treesOf(args[3:]); err != nil {
 				return err
 			}
-			var lock admission.Lock
-			job, err := admission.Dir(args[0]).Find(args[1])
-			if err = fault.WithHint(err, notAdmitted); err == nil {
-				lock, err = job.Anchor(number)
+			if a.id = args[1]; a.private {
+				err = a.runPrivately(c.Context(), args[0])
+			} else {
+				err = a.run(c.Context(), admission.Dir(args[0]))
 			}
 			if errors.Is(err, admission.ErrHeld) {
 				return nil // some launchers start a process for each processor
-			}
-			if err != nil {
+			} else if err != nil {
 				fmt.Fprintln(o.Env.Stdout, saysFailed)
-				return err
 			}
-			defer lock.Close()
-			_ = lock.DeclareCPUs(cmp.Or(slurm.CPUsHere(o.Env.Getenv), uint32(runtime.NumCPU()))) // it only guides placement
-			if len(trees) > 0 {                                                                  // until the process ends, because the guests run on after its dismissal
-				go sitefs.Serve(context.WithoutCancel(c.Context()), siteport.Listen(filepath.Join(args[0], job.ID)), trees)
-			}
-			fmt.Fprintln(o.Env.Stdout, saysAnchored)
-			var input io.Reader
-			if untilEOF {
-				input = o.Env.Stdin
-			}
-			awaitDismissal(signals, input, o.Env.Stdout, func() bool {
-				_, err := admission.Dir(args[0]).Find(job.ID)
-				return !errors.Is(err, fs.ErrNotExist)
-			})
-			return lock.AwaitIdle(c.Context()) // if it ended now, the batch system would kill the guests
+			return err
 		},
 	}
-	c.Flags().BoolVar(&untilEOF, "until-eof", false, "also end when standard input does")
+	c.Flags().BoolVar(&a.untilEOF, "until-eof", false, "also end when standard input does")
+	c.Flags().BoolVar(&a.private, "private", false, "DIRECTORY is a ticket; run the job's own agent")
 	return c
 }
 
-// awaitDismissal reports warnings until one ends the job, input ends, or the job is no longer admitted. input may be nil.
-func awaitDismissal(signals <-chan os.Signal, input io.Reader, out io.Writer, admitted func() bool) {
-	closed := make(chan struct{})
-	if input != nil {
-		go func() { // it ends with the process
-			_, _ = io.Copy(io.Discard, input) // an error counts as the end
-			close(closed)
-		}()
+// anchor is the process that stands for an attempt on this node.
+type anchor struct {
+	env               *app.Env
+	id                string
+	attempt           int64
+	trees             []sitefs.Tree
+	untilEOF, private bool
+	signals           <-chan os.Signal
+}
+
+func (a anchor) run(ctx context.Context, jobs admission.Dir) error {
+	lock, err := a.drop(ctx, jobs)
+	if err != nil {
+		return err
 	}
+	defer lock.Close()
+	a.awaitDismissal(a.untilInputEnds(ctx), jobs)
+	return lock.AwaitIdle(ctx) // if it ended now, the batch system would kill the guests
+}
+
+// runPrivately is run for a job that brings its own agents. Without the process that leads it, they have no
+// coordinator, so they end with that.
+func (a anchor) runPrivately(ctx context.Context, ticket string) (err error) {
+	if ticket, err = url.QueryUnescape(ticket); err != nil {
+		return app.Usage(err)
+	}
+	node, err := private.Join(ctx, ticket, a.env.Getenv)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err := node.Close(ctx); err != nil {
+			a.env.Notice("cannot remove the job's temporary files, so the next job does that: %v", err)
+		}
+	}()
+	lock, err := a.drop(ctx, node.Jobs)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	needed, agentEnded := context.WithCancel(a.untilInputEnds(ctx))
+	defer agentEnded()
+	stop, err := node.StartAgent(a.env.Getenv, agentEnded)
+	if err != nil {
+		return err
+	}
+	a.awaitDismissal(needed, node.Jobs)
+	_ = lock.AwaitIdle(needed) // the agent ends in any case
+	return stop()
+}
+
+// drop makes this process the anchor.
+func (a anchor) drop(ctx context.Context, jobs admission.Dir) (admission.Lock, error) {
+	job, err := jobs.Find(a.id)
+	if err != nil {
+		return admission.Lock{}, fault.WithHint(err, notAdmitted)
+	}
+	lock, err := job.Anchor(a.attempt)
+	if err != nil {
+		return lock, err
+	}
+	_ = lock.DeclareCPUs(cmp.Or(slurm.CPUsHere(a.env.Getenv), uint32(runtime.NumCPU()))) // it only guides placement
+	if len(a.trees) > 0 {
+		// Until the process ends, because the guests run on after its dismissal.
+		go sitefs.Serve(context.WithoutCancel(ctx), siteport.Listen(filepath.Join(string(jobs), job.ID)), a.trees)
+	}
+	fmt.Fprintln(a.env.Stdout, saysAnchored)
+	return lock, nil
+}
+
+// untilInputEnds returns a context that ends with the standard input, if the launcher passes that on.
+func (a anchor) untilInputEnds(ctx context.Context) context.Context {
+	if !a.untilEOF {
+		return ctx
+	}
+	ctx, end := context.WithCancel(ctx)
+	go func() { // it ends with the process
+		defer end()
+		_, _ = io.Copy(io.Discard, a.env.Stdin) // an error counts as the end
+	}()
+	return ctx
+}
+
+// awaitDismissal reports warnings until one ends the job, ctx ends, or the job is no longer admitted.
+func (a anchor) awaitDismissal(ctx context.Context, jobs admission.Dir) {
 	for {
 		select {
-		case <-closed:
+		case <-ctx.Done():
 			return
 		case <-time.After(time.Second):
-			if !admitted() {
+			if _, err := jobs.Find(a.id); errors.Is(err, fs.ErrNotExist) {
 				return
 			}
-		case s := <-signals:
+		case s := <-a.signals:
 			if s == syscall.SIGUSR1 {
-				fmt.Fprintln(out, saysWalltime)
+				fmt.Fprintln(a.env.Stdout, saysWalltime)
 			} else if s == syscall.SIGTERM || s == os.Interrupt {
-				fmt.Fprintln(out, saysTerminate)
+				fmt.Fprintln(a.env.Stdout, saysTerminate)
 				return
 			}
 		}
-	}
-}
-
-// anchors are the anchors of an attempt on all its nodes.
-type anchors struct {
-	attempt  int64
-	cmd      *exec.Cmd
-	input    io.Closer
-	untilEOF bool
-	ready    chan struct{} // closed when all have said so
-	ended    chan struct{} // closed when the launcher has ended
-}
-
-// launchAnchors starts the anchors of a new attempt. It passes their warnings to warn.
-func (r *runner) launchAnchors(jobs admission.Dir, warn func(attempt.Warning)) (*anchors, error) {
-	self, err := os.Executable()
-	if err != nil {
-		return nil, fmt.Errorf("find the fermata binary: %w", err)
-	}
-	a := &anchors{untilEOF: r.passesInput || len(r.launcher) == 0, ready: make(chan struct{}), ended: make(chan struct{})}
-	a.attempt = time.Now().UnixMilli()
-	line := slices.Concat(r.launcher, []string{
-		self, "job", "anchor", "--until-eof=" + strconv.FormatBool(a.untilEOF), string(jobs), r.id, strconv.FormatInt(a.attempt, 10),
-	}, treeWords(r.script.Site.Offered()))
-	a.cmd = exec.Command(line[0], line[1:]...)
-	a.cmd.Env, a.cmd.Stderr = slurm.ForLauncher(os.Environ()), r.env.Stderr
-	a.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C is for this process alone
-	a.input, err = a.cmd.StdinPipe()
-	output, outputErr := a.cmd.StdoutPipe()
-	if err = errors.Join(err, outputErr); err == nil {
-		err = a.cmd.Start()
-	}
-	if err != nil {
-		return nil, fmt.Errorf("start %s: %w", line[0], err)
-	}
-	go func() {
-		missing := r.request.Nodes
-		for lines := bufio.NewScanner(output); lines.Scan(); {
-			switch said := strings.TrimSpace(lines.Text()); { // a launcher may put the number of the task first
-			case strings.HasSuffix(said, saysTerminate):
-				warn(attempt.Terminate)
-			case strings.HasSuffix(said, saysWalltime):
-				warn(attempt.Walltime)
-			case strings.HasSuffix(said, saysFailed):
-				warn(attempt.Lost)
-			case strings.HasSuffix(said, saysAnchored):
-				if missing--; missing == 0 {
-					close(a.ready)
-				}
-			}
-		}
-		_ = a.cmd.Wait() // the launcher has said what went wrong
-		close(a.ended)
-		warn(attempt.Lost)
-	}()
-	return a, nil
-}
-
-// dismissBudget is how long anchors get to end by themselves.
-const dismissBudget = 3 * time.Second
-
-// dismiss asks the anchors to end, and waits a little for that. Those that remain end with the job.
-func (a *anchors) dismiss(ctx context.Context) {
-	if _ = a.input.Close(); !a.untilEOF { // nothing was written
-		_ = a.cmd.Process.Signal(syscall.SIGTERM) // fails only if it has ended
-	}
-	select {
-	case <-a.ended:
-	case <-time.After(dismissBudget):
-	case <-ctx.Done():
 	}
 }

@@ -39,7 +39,13 @@ nodes --nodes and --launcher.
 
 Before the job's time is over, and on SIGUSR1 or SIGTERM, a last checkpoint is
 taken. --at-walltime says whether the job is then requeued, or ends with status
-75, or ignores the limit. Otherwise the status is that of the command.`
+75, or ignores the limit. Otherwise the status is that of the command.
+
+Without a batch system, the command runs on this machine, with all processors
+and half of the memory. Ctrl-C saves it, and the same command line in the same
+directory continues it.
+
+` + ownText
 
 // apptainer is what "fermata run" has beyond the other commands that run a job.
 type apptainer struct {
@@ -70,7 +76,9 @@ func newApptainerCommand(o *verb.Operator) *cobra.Command {
 				}
 				return r.runInSlurm(c, 0)
 			}
-			other.key = r.request.Key
+			if other.key = r.request.Key; r.isLocal(other) {
+				return r.runLocally(c, other)
+			}
 			if err := other.detect(c, o.Env.Getenv); err != nil {
 				return err
 			}

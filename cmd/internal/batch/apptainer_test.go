@@ -88,7 +88,6 @@ func TestDetect(t *testing.T) {
 		{pbs, "--key sim --launcher mine", `{19.head sim} 2 "mine" []`},
 		{lsf, "", `{7-0 170.7-0} 2 "" ["blaunch" "-z" "a b"]`},
 		{"", "--job 5", `{5 } 1 "" []`},
-		{"", "", "no job of Slurm, PBS or LSF"},
 	} {
 		var o otherSystem
 		var command cobra.Command

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/config"
+	"fermata/cmd/internal/private"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
 	"fermata/nodeagent/account"
@@ -23,7 +24,8 @@ func Commands(o *verb.Operator) []*cobra.Command {
 		newApptainerCommand(o),
 		verb.Group("slurm", "Run clusters in Slurm jobs", newSlurmRunCommand(o), newSlurmHookCommand(o), newSlurmDoctorCommand(o)),
 		verb.Group("job", "Run clusters in the jobs of any batch system",
-			newBeginCommand(o), newRunCommand(o), newCheckpointCommand(o), newEndCommand(o), newAnchorCommand(o)),
+			newBeginCommand(o), newRunCommand(o), newCheckpointCommand(o), newEndCommand(o), newAnchorCommand(o),
+			private.AgentCommand(o.Env)),
 	}
 }
 

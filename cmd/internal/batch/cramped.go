@@ -17,15 +17,19 @@ func (r *runner) countCramped() error {
 	if jobstate.Save(r.notes, crampedNote, n%maxCramped) == nil && n < maxCramped {
 		return nil
 	}
-	how := "give a new job the key " + r.key
-	if r.script.Command != nil && r.script.again != nil {
-		how = "run this in a new job in the same directory: " + r.script.again(r.key)
-	}
 	return fault.WithHint(
 		fault.New(fault.NoSpace, "the job is not requeued again, because its nodes are too small for its guests "+
 			"(attempts: %d); its checkpoints are kept", n),
 		"to continue, ask for nodes as large as the first, as with sbatch --nodes, --ntasks-per-node and --mem, "+
-			"and "+how)
+			"and "+r.howToContinue())
+}
+
+// howToContinue ends the hint of an error that has kept the job's checkpoints.
+func (r *runner) howToContinue() string {
+	if r.script.Command != nil && r.script.again != nil {
+		return "run this in a new job in the same directory: " + r.script.again(r.key)
+	}
+	return "give a new job the key " + r.key
 }
 
 // forgetCramped is called when the guests run.

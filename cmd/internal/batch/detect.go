@@ -37,9 +37,6 @@ func (o *otherSystem) detect(c *cobra.Command, getenv func(string) string) error
 		for pair := range slices.Chunk(strings.Fields(getenv("LSB_MCPU_HOSTS")), 2) { // such as "a 4 b 2"
 			hosts = append(hosts, pair[0])
 		}
-	case o.job == "" && o.key == "":
-		return fault.WithHint(fault.New(fault.Invalid, "this is no job of Slurm, PBS or LSF"),
-			"put the command into a job script, or give --job for another batch system")
 	}
 	slices.Sort(hosts)
 	hosts = slices.Compact(hosts)

@@ -3,11 +3,13 @@ package batch
 import (
 	"context"
 	"errors"
+	"io"
 	"strings"
 	"time"
 
 	"fermata/cmd/internal/access"
 	"fermata/cmd/internal/jobscript"
+	"fermata/cmd/internal/private"
 	"fermata/cmd/internal/remote"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -16,6 +18,7 @@ import (
 // logins reaches the guests of a job. Each login has its own connection, so that it finds the present leader.
 type logins struct {
 	target   remote.Target
+	site     *private.Site // nil: an installation ends the guests of an attempt that it has replaced
 	cluster  string
 	worksIn  string // the guest of the command
 	bootTime time.Duration
@@ -88,6 +91,9 @@ func (l logins) login(ctx context.Context, guest, user string) (jobscript.Shell,
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
+	if l.site != nil {
+		return fencedLogin{login{Session: session, conn: conn}, l.site}, nil
+	}
 	return login{Session: session, conn: conn}, nil
 }
 
@@ -98,3 +104,37 @@ type login struct {
 
 // Close logs out, and closes the connection.
 func (l login) Close() error { return errors.Join(l.Session.Close(), l.conn.Close()) }
+
+// fencedLogin lets nothing leave a guest once another attempt has the job. Output and results have no other way out.
+type fencedLogin struct {
+	login
+	site *private.Site
+}
+
+// Run implements shell.Runner.
+func (l fencedLogin) Run(ctx context.Context, command string, in io.Reader, stdout, stderr io.Writer) (int, error) {
+	if stdout != nil {
+		stdout = fencedWriter{ctx, stdout, l.site}
+	}
+	if stderr != nil {
+		stderr = fencedWriter{ctx, stderr, l.site}
+	}
+	status, err := l.login.Run(ctx, command, in, stdout, stderr)
+	if err == nil {
+		err = l.site.Confirm(ctx)
+	}
+	return status, err
+}
+
+type fencedWriter struct {
+	ctx  context.Context // of the command
+	to   io.Writer
+	site *private.Site
+}
+
+func (w fencedWriter) Write(p []byte) (int, error) {
+	if err := w.site.Confirm(w.ctx); err != nil {
+		return 0, err
+	}
+	return w.to.Write(p)
+}

@@ -19,11 +19,10 @@ import (
 	"fermata/cmd/internal/cluster"
 	"fermata/cmd/internal/jobscript"
 	"fermata/cmd/internal/jobstate"
-	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/private"
 	"fermata/cmd/internal/transcript"
 	"fermata/cmd/internal/verb"
 	"fermata/coordinator/spec"
-	"fermata/nodeagent/admission"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
@@ -53,7 +52,7 @@ The guests' clocks stand still while the job waits. --step-clock sets them to
 the current time at each restart. A program that watches the time may then stop
 early. The guests need QEMU's guest agent, which containers have.
 
-` + scriptText + "\n\n" + containerText
+` + ownText + "\n\n" + scriptText + "\n\n" + containerText
 
 const notAdmitted = "the prolog has not run or has failed; ask the administrator to run fermata slurm doctor on this node"
 
@@ -80,6 +79,9 @@ type runner struct {
 	sized            *allocation.Job       // that has sized the guests; nil: none has
 	containers       *containers           // nil: the job has none
 	apptainer        *apptainer            // nil: the command is not "fermata run"
+	accel            string                // for guests whose specification leaves that open
+	own              own
+	local            bool // there is no batch system
 
 	notes   *jobstate.Dir
 	steps   *steps // nil: the job has no script that a requeue starts again
@@ -87,10 +89,12 @@ type runner struct {
 	streams []*transcript.Transcript // none until the guests run
 
 	terminated atomic.Bool // this process has got SIGTERM
+	nodeFailed atomic.Bool // an anchor has said so
 
 	id          string
 	key         string   // as the user has given it
 	requeued    bool     // this is not the first attempt
+	restarts    int      // the attempts before it, if the batch system counts them
 	launcher    []string // starts a program on each node; empty: there is only this one
 	passesInput bool     // the launcher passes on the end of its input, and the output of the anchors
 	end         func(context.Context) (time.Time, error)
@@ -111,7 +115,10 @@ func (r *runner) addFlags(c *cobra.Command) {
 	f.DurationVar(&r.margin, "margin", 30*time.Second, "`TIME` left after the last checkpoint")
 	f.DurationVar(&r.patience, "patience", 2*time.Minute, "`TIME` to wait for the cluster")
 	f.BoolVar(&r.rawConsole, "raw-console", false, "keep the guests' escape sequences")
+	f.StringVar(&r.accel, "accel", autoAccel, "`NAME`: auto, kvm or tcg")
 	verb.Complete(c, "at-walltime", atWalltimeNames)
+	verb.Complete(c, "accel", accelNames)
+	r.own.addFlags(c)
 	r.script.addFlags(c)
 }
 
@@ -120,6 +127,9 @@ func (r *runner) check() error {
 	errs := []error{api.CheckJobWord("key", r.request.Key)}
 	if !slices.Contains(atWalltimeNames, r.atWalltime) {
 		errs = append(errs, app.Usagef("--at-walltime %q: want requeue, end or ignore", r.atWalltime))
+	}
+	if !slices.Contains(accelNames, r.accel) {
+		errs = append(errs, app.Usagef("--accel %q: want auto, kvm or tcg", r.accel))
 	}
 	if r.margin < 0 || r.patience < 0 {
 		errs = append(errs, app.Usagef("--margin and --patience must not be negative"))
@@ -142,6 +152,9 @@ func (r *runner) prepare(ctx context.Context) (err error) {
 		s, err = cluster.ReadSpec(r.env, r.script.specFile, sync.OnceValue(smallest))
 	} else {
 		s, err = r.containerSpec()
+	}
+	if err == nil {
+		err = r.accelerate(s)
 	}
 	if err != nil {
 		return err
@@ -169,11 +182,11 @@ func (r *runner) run(ctx context.Context) (err error) {
 		}
 		defer r.script.Stdin.Close()
 	}
-	held, refusal := hold(remote.JobsDir(r.env.Getenv), r.id) // mistakes in the command line are reported first
+	held, turn, refusal := r.takeTurn() // mistakes in the command line are reported first
 	if refusal != nil {
 		r.steps = nil
 	} else {
-		defer held.lock.Close()
+		defer turn.Close()
 	}
 	if r.steps != nil {
 		switch e, err := r.enterStep(ctx); {
@@ -190,7 +203,10 @@ func (r *runner) run(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if r.notes, err = jobstate.Open(".", r.request.Key); err == nil {
+	if r.notes, err = jobstate.Open(".", r.request.Key); err == nil && refusal == nil {
+		refusal = r.chooseSite()
+	}
+	if err == nil && (refusal == nil || !r.bringsOwn()) { // or else it has no cache
 		err = r.prepare(ctx)
 	}
 	if err != nil {
@@ -198,8 +214,13 @@ func (r *runner) run(ctx context.Context) (err error) {
 		return err
 	}
 	var result attempt.Result
-	if err = refusal; err == nil {
+	if err = refusal; err == nil && r.own.home != "" {
+		result, err = r.leadPrivately(ctx)
+	} else if err == nil {
 		result, err = r.lead(ctx, held)
+	}
+	if errors.Is(err, private.ErrDeposed) { // the notes are those of its successor
+		return err
 	}
 	return r.conclude(ctx, result, err)
 }
@@ -213,7 +234,7 @@ func statusOf(status int) error {
 
 // conclude ends the job, or has it requeued.
 func (r *runner) conclude(ctx context.Context, result attempt.Result, err error) error {
-	if r.requeued && fault.ClassOf(err) == fault.Unavailable { // Slurm may skip the prolog if it has seen the job lately
+	if r.triesElsewhere() && fault.ClassOf(err) == fault.Unavailable { // Slurm may skip the prolog of a job that it has seen
 		r.env.Notice("%v", err)
 		result, err = attempt.Result{Outcome: attempt.Paused}, nil
 	}
@@ -229,7 +250,7 @@ func (r *runner) conclude(ctx context.Context, result attempt.Result, err error)
 	case err != nil:
 		return err
 	case finished:
-		r.forgetState(result.Status == 0)
+		r.forgetState(r.isOver(result))
 		r.explainStatus(result.Status)
 		return statusOf(result.Status)
 	case result.Outcome == attempt.Stuck:
@@ -242,6 +263,14 @@ func (r *runner) conclude(ctx context.Context, result attempt.Result, err error)
 		return r.pause(ctx)
 	}
 	return r.leave()
+}
+
+// triesElsewhere reports whether the job is requeued if its nodes fail it. A first attempt has no work to lose.
+func (r *runner) triesElsewhere() bool { return r.requeued && r.requeue != nil }
+
+// isOver reports whether no job is going to continue this one. After a failure, one that names its key may.
+func (r *runner) isOver(result attempt.Result) bool {
+	return result.Outcome == attempt.Finished && (result.Status == 0 || r.local && !r.own.keyGiven)
 }
 
 // pause ends a job that can go on later, and requeues it if that is wanted.
@@ -278,6 +307,10 @@ func (r *runner) resubmit(ctx context.Context) error {
 
 // leave ends a job that another job has to continue.
 func (r *runner) leave() error {
+	if r.local {
+		r.env.Notice("the same command in this directory continues from the newest checkpoint; with --fresh, it begins anew")
+		return app.Status(exitPaused)
+	}
 	if r.key != "" {
 		r.env.Notice("a job with the key %s continues from the newest checkpoint", r.key)
 	}
@@ -285,124 +318,4 @@ func (r *runner) leave() error {
 		r.env.Notice("to get its results so far instead, give that job --deliver")
 	}
 	return app.Status(exitPaused)
-}
-
-// leadership is the right to run the cluster of a job.
-type leadership struct {
-	jobs admission.Dir
-	job  admission.Job
-	lock admission.Lock
-}
-
-func hold(jobs admission.Dir, id string) (leadership, error) {
-	job, err := jobs.Find(id)
-	if err != nil {
-		return leadership{}, fault.WithHint(err, notAdmitted)
-	}
-	lock, err := job.Lead()
-	return leadership{jobs, job, lock}, fault.WithHint(err, "a job can run only one cluster at a time")
-}
-
-// began is called when the guests run.
-func (r *runner) began(restarted bool) error {
-	if r.script.Abandon && !restarted {
-		return fault.New(fault.NotFound, "no job with the key %s has left a checkpoint, so there is nothing to deliver", r.key)
-	}
-	r.takeNotes(restarted)
-	r.forgetCramped()
-	if r.containers != nil {
-		if err := r.noteContainers(r.containers, restarted); err != nil {
-			return err
-		}
-	}
-	r.openStreams(r.notes, "")
-	return nil
-}
-
-// lead anchors a new attempt on all nodes, and leads it.
-func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, error) {
-	jobs, job, lead := held.jobs, held.job, held.lock
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	warnings := make(chan attempt.Warning, 1)
-	warn := func(w attempt.Warning) {
-		select {
-		case warnings <- w:
-		case <-ctx.Done():
-		}
-	}
-	signals := r.env.TakeSignals(syscall.SIGUSR1, syscall.SIGCONT)
-	go func() { // it ends with the process
-		for s := range signals {
-			if s == syscall.SIGTERM {
-				r.terminated.Store(true)
-			}
-			warn(warningOf(s))
-		}
-	}()
-	a, err := r.launchAnchors(jobs, warn)
-	if err != nil {
-		return attempt.Result{}, err
-	}
-	defer func() {
-		cancel()
-		_ = lead.Close() // first, because this node's anchor waits for that
-		a.dismiss(context.WithoutCancel(ctx))
-	}()
-	if ready, err := r.awaitAnchors(a, lead, warnings); !ready {
-		return attempt.Result{Outcome: attempt.Paused, Interrupted: true}, err // a successor would fare no better
-	}
-	cfg := attempt.Config{
-		Dial:    func(ctx context.Context) (attempt.Conn, error) { return remote.Dial(ctx, remote.JobTarget(job)) },
-		Request: &r.request, End: r.end, Warnings: warnings,
-		Margin: r.margin, Stay: r.atWalltime == atIgnore, Patience: r.patience, Poll: 2 * time.Second,
-		Requeued: r.requeued, Began: r.began,
-		Console: consoles{r}, RawConsole: r.rawConsole, Notice: r.env.Notice,
-	}
-	if r.script.Command != nil {
-		r.configureScript(&cfg, remote.JobTarget(job))
-	}
-	defer r.guardCache(ctx)()
-	return attempt.Run(ctx, cfg)
-}
-
-// awaitAnchors reports whether the job has anchors on all its nodes in time. Not every launcher passes the
-// anchors' output on: pbs_mom writes it to the job's file. The anchor of this node then suffices, because the job's
-// certificate needs only that one, and the coordinator waits for the others.
-func (r *runner) awaitAnchors(a *anchors, lead admission.Lock, warnings <-chan attempt.Warning) (bool, error) {
-	var look <-chan time.Time
-	if !r.passesInput {
-		look = time.Tick(50 * time.Millisecond)
-	}
-	for limit := time.After(max(r.patience, time.Minute)); ; {
-		select {
-		case <-look:
-			if here, err := lead.Anchored(a.attempt); here || err != nil {
-				return here, err
-			}
-		case <-a.ready:
-			return true, nil
-		case <-limit:
-			r.env.Notice("the job has not started its process on each of its %d nodes in time", r.request.Nodes)
-			return false, nil
-		case w := <-warnings:
-			if w == attempt.Lost {
-				return false, fault.New(fault.Unavailable, "cannot start a process on each node of the job")
-			}
-			if w != attempt.Continued {
-				return false, nil
-			}
-		}
-	}
-}
-
-func warningOf(s os.Signal) attempt.Warning {
-	switch s {
-	case syscall.SIGUSR1:
-		return attempt.Walltime
-	case syscall.SIGCONT:
-		return attempt.Continued
-	default:
-		return attempt.Terminate
-	}
 }

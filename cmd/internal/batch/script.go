@@ -20,6 +20,7 @@ import (
 	"fermata/cmd/internal/container"
 	"fermata/cmd/internal/container/site"
 	"fermata/cmd/internal/jobscript"
+	"fermata/cmd/internal/private"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/surroundings"
 	"fermata/cmd/internal/surroundings/capture"
@@ -273,7 +274,7 @@ func (r *runner) variables() (all []string) {
 }
 
 // configureScript makes the script the work of an attempt.
-func (r *runner) configureScript(cfg *attempt.Config, target remote.Target) {
+func (r *runner) configureScript(cfg *attempt.Config, target remote.Target, own *private.Site) {
 	s := &r.script
 	switch cfg.Console = io.Discard; {
 	case s.console:
@@ -285,7 +286,8 @@ func (r *runner) configureScript(cfg *attempt.Config, target remote.Target) {
 		cfg.Show = s.Previews.Refresh
 	}
 	cfg.Work = func(ctx context.Context, cluster string) (int, error) {
-		status, err := s.Run(ctx, logins{target: target, cluster: cluster, worksIn: s.Guests[0].Name, bootTime: s.BootTime})
+		l := logins{target: target, site: own, cluster: cluster, worksIn: s.Guests[0].Name, bootTime: s.BootTime}
+		status, err := s.Run(ctx, l)
 		inGuest := errors.Is(err, jobscript.ErrResultsInGuest)
 		if err != nil && !inGuest {
 			return status, err

@@ -27,7 +27,7 @@ func (r *runner) grantOf(ctx context.Context, job slurm.Job) allocation.Job {
 	if err != nil {
 		r.env.Notice("taking the size of the job from its environment: %v", err)
 	}
-	if !grant.AllMemory {
+	if !grant.AllMemory || r.own.home != "" { // see useHome
 		return grant.Job
 	}
 	ctx, cancel := context.WithTimeout(ctx, roomPatience)

@@ -15,7 +15,8 @@ const anew = "to begin anew, submit a job with --fresh"
 const (
 	allocationNote = "allocation.json"
 	bootedNote     = "containers.json"
-	ownerNote      = "job.json" // the ID of the last job whose guests have run; earlier releases have none
+	privateNote    = "private.json" // the directory of a job that has brought its own daemons
+	ownerNote      = "job.json"     // the ID of the last job whose guests have run; earlier releases have none
 )
 
 // The streams of a job's output.
@@ -53,6 +54,7 @@ func (r *runner) takeNotes(restarted bool) {
 	if !restarted && (!r.requeued || owner != r.id) {
 		r.forget()
 	}
+	r.notePrivate()
 	err := jobstate.Save(r.notes, ownerNote, r.id)
 	if r.sized == nil { // the transcripts report what matters
 		return
@@ -72,7 +74,7 @@ func (r *runner) forgetState(succeeded bool) {
 	if !succeeded {
 		keep = append(keep, r.script.Journals()...)
 		if r.key != r.id {
-			keep = append(keep, allocationNote, bootedNote)
+			keep = append(keep, allocationNote, bootedNote, privateNote)
 		}
 	}
 	for _, t := range r.streams {

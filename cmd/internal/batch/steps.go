@@ -239,15 +239,17 @@ func (s *steps) sweep(ctx context.Context, prefix string) {
 	}
 }
 
+// fileOf returns the path of a descriptor of this process, if it has one.
+func fileOf(descriptor string) string {
+	name, err := os.Readlink("/proc/self/fd/" + descriptor)
+	if err == nil && filepath.IsAbs(name) && !strings.HasSuffix(name, " (deleted)") { // as a here-document is
+		return name
+	}
+	return ""
+}
+
 func (r *runner) signature() signature {
 	dir, _ := os.Getwd() // the job fails later
-	fileOf := func(descriptor string) string {
-		name, err := os.Readlink("/proc/self/fd/" + descriptor)
-		if err == nil && filepath.IsAbs(name) && !strings.HasSuffix(name, " (deleted)") { // as a here-document is
-			return name
-		}
-		return ""
-	}
 	s := &r.script
 	what := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q %q %q %q %q %q %q",
 		dir, r.request.Key, s.specFile, s.container.Image, s.Command, s.In, r.variables(), fileOf("0"), s.binds,

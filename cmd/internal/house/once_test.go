@@ -33,6 +33,7 @@ var saidOnce = []struct {
 		"cmd/internal/container/cache/refill.go":         "moves the output of a conversion",
 		"cmd/internal/share/peer/names.go":               "carries out the rename of another guest",
 		"cmd/internal/setup/head.go":                     "renames a directory",
+		"cmd/internal/private/site.go":                   "renames a directory",
 		"cmd/internal/access/tree.go":                    "is the local end of a copy over SFTP",
 		"cmd/internal/doctor/scratch.go":                 "keeps the file open and locked",
 		"cmd/internal/repo/writewhole.go":                "keeps the file open and locked",
