@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"fermata/vmm"
@@ -104,5 +105,17 @@ func TestFind(t *testing.T) {
 	}
 	if _, err := Find([]string{vendor, site}, "pc-i440fx-7.2"); !errors.Is(err, vmm.ErrUnsupported) {
 		t.Errorf("another machine: %v", err)
+	}
+
+	// A bundle may lie anywhere, so it names its files relative to the description.
+	description, err := os.ReadFile(filepath.Join(vendor, "40-plain.json"))
+	write(filepath.Join(vendor, "40-plain.json"), strings.ReplaceAll(string(description), vendor+"/", ""))
+	moved := filepath.Join(t.TempDir(), "[a]")
+	if err := errors.Join(err, os.Symlink(vendor, moved)); err != nil {
+		t.Fatal(err)
+	}
+	want.Path = filepath.Join(moved, "40-plain.fd")
+	if got, err := Find([]string{moved, site}, "pc-q35-7.2"); got != (UEFI{want, want}) || err != nil {
+		t.Errorf("with relative names, found %+v, %v; want %+v", got, err, want)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -93,6 +94,25 @@ func TestModules_OfAnUnpackedPackage(t *testing.T) {
 		must(t, c.harm())
 		if _, err := modulesOf(path); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("got %v, want %q", err, c.want)
+		}
+	}
+}
+
+func TestCopyTo_KeepsAllThatGuestsLoad(t *testing.T) {
+	mustrun.Need(t, mustrun.GuestImage)
+	whole, err := kernel.Open(filepath.Join(mustrun.GuestDir(t), "vmlinuz"))
+	must(t, err)
+	path := filepath.Join(t.TempDir(), "boot", "vmlinuz")
+	must(t, whole.CopyTo(path))
+	copied, err := kernel.Open(path)
+	must(t, err)
+	for _, fileSystem := range []string{"erofs", "squashfs"} {
+		wantFirst, wantThen, wantErr := whole.Modules(fileSystem, "fuse")
+		first, then, err := copied.Modules(fileSystem, "fuse")
+		must(t, errors.Join(wantErr, err))
+		if !reflect.DeepEqual([]any{copied.Image, first, then}, []any{whole.Image, wantFirst, wantThen}) {
+			t.Errorf("the copy differs for %s: %d + %d modules, want %d + %d",
+				fileSystem, len(first), len(then), len(wantFirst), len(wantThen))
 		}
 	}
 }
