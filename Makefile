@@ -69,6 +69,10 @@ demo-faults: guests-for-faults ## find two real bugs of an old etcd by injecting
 demo-slurm: guests-for-jobscripts ## lead LAMMPS in a real Slurm through a time limit and a lost node
 	$(GO) run ./experiments/jobscripts -demo
 
+.PHONY: demo-rootless
+demo-rootless: guests-for-jobscripts ## the same where nothing is installed, as a user who has only the bundle
+	$(GO) run ./experiments/jobscripts -demo -rootless
+
 .PHONY: demo-site
 demo-site: guests-for-site ## install the package on virtual machines, and use it under KVM, systemd and Slurm
 	$(GO) run ./experiments/site

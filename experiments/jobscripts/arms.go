@@ -50,7 +50,9 @@ func (d desk) play(
 		return o, tasks, err
 	}
 	o.ended = time.Now()
-	o.files, err = d.read()
+	if err = d.dropPrivate(s); err == nil {
+		o.files, err = d.read()
+	}
 	return o, tasks, err
 }
 
@@ -100,7 +102,7 @@ var errDiffers = errors.New("the arms differ")
 // compare runs a script with Fermata, and returns an error unless it does what the native arm has done.
 func (d desk) compare(ctx context.Context, s script, native outcome, p plan) (o outcome, err error) {
 	g := &gatekeeper{opened: make([]time.Time, len(native.passed))}
-	o, tasks, err := d.play(ctx, s, s.batch, func(ctx context.Context, i int, task slurmsite.Job) error {
+	o, tasks, err := d.play(ctx, s, d.batchOf(s), func(ctx context.Context, i int, task slurmsite.Job) error {
 		e := &escort{desk: d, task: task, script: s, gates: g, note: p.note}
 		return e.lead(ctx, p.draw(s.name, i, len(native.passed)/2))
 	})

@@ -21,7 +21,7 @@ func demo(ctx context.Context, d desk, o options, out io.Writer) error {
 		return err
 	}
 	say("Now it runs in guests, meets its time limit, and loses a node. The batch script is:\n%s",
-		strings.ReplaceAll(s.batch, "\n#\n", "\n"))
+		strings.ReplaceAll(d.batchOf(s), "\n#\n", "\n"))
 	o.requeues, o.ways, o.inOrder = 1, []way{timeLimit, lostNode}, true
 	inGuests, err := d.compare(ctx, s, native, o.plan)
 	if err != nil {

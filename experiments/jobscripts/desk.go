@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path"
@@ -74,6 +75,27 @@ func (d desk) submit(ctx context.Context, batch string) (slurmsite.Job, []slurms
 	}
 	tasks, err := job.Tasks(ctx)
 	return job, tasks, err
+}
+
+// batchOf returns the batch script with Fermata. Without an installation, emulation must be asked for.
+func (d desk) batchOf(s script) string {
+	if d.Rootless() {
+		return strings.ReplaceAll(s.batch, "fermata run ", "fermata run --accel tcg ")
+	}
+	return s.batch
+}
+
+// dropPrivate removes the private directory of a job without an installation. Only a script that fails may have left
+// checkpoints there.
+func (d desk) dropPrivate(s script) error {
+	if !d.Rootless() {
+		return nil
+	}
+	dir := d.Outside(d.home() + "/.fermata")
+	if left, _ := filepath.Glob(dir + "/jobs/*/*"); len(left) > 0 && s.status == 0 { // the pattern is valid
+		return fmt.Errorf("the job has left %v", left)
+	}
+	return os.RemoveAll(dir)
 }
 
 // output returns what a task has printed so far.

@@ -170,11 +170,11 @@ func (e *escort) open(ctx context.Context, milestones ...int) error {
 func (e *escort) operate(ctx context.Context, args ...string) error {
 	var refusal error
 	err := labrun.Poll(ctx, patience, "fermata "+args[0], func() (bool, error) {
-		if refusal = e.Fermata(ctx, nil, args...); refusal == nil {
+		if refusal = e.task.Fermata(ctx, nil, args...); refusal == nil {
 			return true, nil
 		}
 		var cluster struct{ Name string }
-		gone := e.Fermata(ctx, &cluster, "cluster", "show", e.cluster) != nil
+		gone := e.task.Fermata(ctx, &cluster, "cluster", "show", e.cluster) != nil
 		state, err := e.task.Field(ctx, "State")
 		return gone || slurmsite.IsFinal(state), errors.Join(err, wait.For(ctx, time.Second))
 	})

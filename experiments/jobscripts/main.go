@@ -45,6 +45,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs.BoolVar(&o.native, "native", false, "run only the arm without Fermata")
 	fs.BoolVar(&o.verbose, "v", false, "show what each arm has written")
 	fs.BoolVar(&o.demo, "demo", false, "show LAMMPS instead")
+	fs.BoolVar(&o.Rootless, "rootless", false, "install nothing, and give the users only the bundle")
 	fs.StringVar(&o.Fermata, "fermata", "", "fermata `binary`; by default, it is built from this tree")
 	fs.StringVar(&o.Configs, "configs", "configs", "`directory` with the samples")
 	fs.StringVar(&o.GuestDir, "guest-dir", "build/guest", "`directory` with the guests' kernel; images go beside it")
@@ -67,6 +68,9 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		return err
 	})
 	o.repeat = fmt.Sprintf("go run ./experiments/%s -seed %d -requeues %d -ways %s", name, o.seed, o.requeues, *ways)
+	if o.Rootless {
+		o.repeat += " -rootless"
+	}
 	return o, err
 }
 
@@ -93,7 +97,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		return err
 	}
 	o.note = result.Notes(stderr)
-	o.note("starting Slurm %s with three nodes, and a lab; the seed is %d", slurmsite.Version(), o.seed)
+	o.note("starting Slurm %s with three nodes; the seed is %d", slurmsite.Version(), o.seed)
 	c, err := openCentre(ctx, o.Config, o.scripts)
 	if err != nil {
 		return err

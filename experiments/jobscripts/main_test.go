@@ -43,6 +43,28 @@ func TestLong_FileScripts(t *testing.T) { wantEqual(t, "-scripts", files, "-at-o
 // TestLong_LAMMPS is the demo. It takes about 5 minutes.
 func TestLong_LAMMPS(t *testing.T) { wantEqual(t, "-demo") }
 
+// TestLong_RootlessLAMMPS is the demo without an installation. It takes about 5 minutes.
+func TestLong_RootlessLAMMPS(t *testing.T) { wantEqual(t, "-rootless", "-demo") }
+
+// TestLong_RootlessQuickScripts takes about 4 minutes.
+func TestLong_RootlessQuickScripts(t *testing.T) { wantEqual(t, "-rootless", "-scripts", quick) }
+
+// TestLong_RootlessShellScripts takes about 7 minutes.
+func TestLong_RootlessShellScripts(t *testing.T) { wantEqual(t, "-rootless", "-scripts", shell) }
+
+// TestLong_RootlessTaskScripts takes about 14 minutes.
+func TestLong_RootlessTaskScripts(t *testing.T) { wantEqual(t, "-rootless", "-scripts", tasks) }
+
+// TestLong_RootlessMPIScripts takes about 12 minutes.
+func TestLong_RootlessMPIScripts(t *testing.T) {
+	wantEqual(t, "-rootless", "-scripts", mpi, "-at-once=2")
+}
+
+// TestLong_RootlessFileScripts takes about 12 minutes.
+func TestLong_RootlessFileScripts(t *testing.T) {
+	wantEqual(t, "-rootless", "-scripts", files, "-at-once=2")
+}
+
 // unequal does in guests what it does not do on the nodes.
 const unequal = `#!/bin/sh
 #TEST says always

@@ -27,8 +27,12 @@ for etc in head "$lab"/nodes/*; do
 	chmod a+rX "$etc" "$etc/containers.yaml"
 done`
 
-// OfferContainers does what an administrator does for containers, and returns the path of the cache.
+// OfferContainers does what an administrator does for containers, and returns the path of the cache. A
+// rootless site needs nothing.
 func (s *Site) OfferContainers(ctx context.Context, guestDir string) (cache string, err error) {
+	if s.Rootless() {
+		return "", nil
+	}
 	if guestDir, err = filepath.Abs(guestDir); err == nil {
 		_, err = containers.Provide(ctx, s.path("bin/fermata"), guestDir)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strconv"
@@ -122,6 +123,16 @@ func (j Job) Cancel(ctx context.Context) {
 	_, _ = j.admin(context.WithoutCancel(ctx), "scancel", j.ID) // it may have ended
 }
 
+// Processes returns those of a node that have inherited the job's environment. number is its field JobID.
+func (j Job) Processes(node, number string) map[int]string {
+	all := j.Site.Processes(node)
+	maps.DeleteFunc(all, func(pid int, _ string) bool {
+		env, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid)) // it may have ended
+		return !strings.Contains(string(env), "SLURM_JOB_ID="+number+"\x00")
+	})
+	return all
+}
+
 // Kill ends the job's guests and processes without a warning, like the loss of its nodes, and requeues it. The nodes
 // stay up, because other jobs use them. While the processes stand still, tooLate may call it off.
 func (j Job) Kill(ctx context.Context, tooLate func() bool) error {
@@ -132,11 +143,10 @@ func (j Job) Kill(ctx context.Context, tooLate func() bool) error {
 	}
 	var own []int
 	for _, node := range nodes {
-		for pid, line := range j.Site.Processes(node) {
-			env, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid)) // it may have ended
-			if strings.Contains(line, "fermata ") && strings.Contains(string(env), "SLURM_JOB_ID="+number+"\x00") {
+		for pid, line := range j.Processes(node, number) {
+			if strings.Contains(line, "fermata ") {
 				own = append(own, pid)
-				_ = syscall.Kill(pid, syscall.SIGSTOP) // likewise
+				_ = syscall.Kill(pid, syscall.SIGSTOP) // it may have ended
 			}
 		}
 	}

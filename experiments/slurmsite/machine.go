@@ -34,9 +34,8 @@ type machine struct {
 const machineScript = `set -e
 hostname "$NAME"
 mount -t tmpfs -o mode=755 tmpfs /run
-mkdir /run/fermata-jobs /run/slurmd
+mkdir /run/slurmd
 ln -s "$PWD/munge" /run/munge
-[ -z "$JOBS" ] || mount --bind "$JOBS" /run/fermata-jobs
 for group in $GROUPS_OF_SITE; do mount --bind "$group" "${group%/*}"; done
 mount --bind local /usr/local
 if [ -d srv ]; then # the jobs of members run programs that want a /tmp on each node
@@ -44,7 +43,13 @@ if [ -d srv ]; then # the jobs of members run programs that want a /tmp on each 
 fi
 mount -t overlay -o lowerdir=bin:/usr/bin overlay /usr/bin
 mount --bind etc /etc
-mount --bind "$ETC_FERMATA" /etc/fermata
+if [ -n "$ETC_FERMATA" ]; then
+	mkdir /run/fermata-jobs
+	[ -z "$JOBS" ] || mount --bind "$JOBS" /run/fermata-jobs
+	mount --bind "$ETC_FERMATA" /etc/fermata
+else
+	mount --bind "tmp/$NAME" /tmp; mount -t tmpfs tmpfs /dev/shm
+fi
 echo ready
 read -r _ || for p in /proc/[0-9]*; do
 	[ "$p" = /proc/$$ ] || [ ! "$p/ns/mnt" -ef /proc/$$/ns/mnt ] || kill -KILL "${p#/proc/}" || :
@@ -53,6 +58,12 @@ done`
 func (s *Site) jobsDir(node string) string { return filepath.Join(s.Lab.Dir, "nodes", node, "jobs") }
 
 func (s *Site) addMachine(ctx context.Context, name string) (err error) {
+	if s.Rootless() {
+		if err := s.keep(ctx, name, []string{"unshare", "--net"}, "ETC_FERMATA="); err != nil {
+			return err
+		}
+		return s.wire(ctx, name)
+	}
 	host, etc, jobs := s.Lab.Hub(), s.path("head"), ""
 	if name != Head {
 		etc, jobs = filepath.Dir(s.jobsDir(name)), s.jobsDir(name) // the first has agent.yaml
@@ -63,10 +74,15 @@ func (s *Site) addMachine(ctx context.Context, name string) (err error) {
 			return err
 		}
 	}
+	return s.keep(ctx, name, []string{"nsenter", "--net", "--target", strconv.Itoa(host.PID)}, "JOBS="+jobs, "ETC_FERMATA="+etc)
+}
+
+// keep makes a machine. network is the command that gives it its network namespace.
+func (s *Site) keep(ctx context.Context, name string, network []string, variables ...string) error {
 	m := &machine{site: s, name: name}
-	m.keeper = exec.Command("nsenter", "--net", "--target", strconv.Itoa(host.PID), "unshare", "--mount", "--uts", "sh", "-c", machineScript)
+	m.keeper = exec.Command(network[0], append(network[1:], "unshare", "--mount", "--uts", "sh", "-c", machineScript)...)
 	m.keeper.Dir, m.keeper.SysProcAttr = s.dir, &syscall.SysProcAttr{Setsid: true}
-	m.keeper.Env = append(os.Environ(), "NAME="+name, "JOBS="+jobs, "ETC_FERMATA="+etc, "GROUPS_OF_SITE="+strings.Join(s.cgroups, " "))
+	m.keeper.Env = slices.Concat(os.Environ(), variables, []string{"NAME=" + name, "GROUPS_OF_SITE=" + strings.Join(s.cgroups, " ")})
 	input, inputErr := m.keeper.StdinPipe()
 	output, outputErr := m.keeper.StdoutPipe()
 	if err := errors.Join(inputErr, outputErr); err != nil {
@@ -87,11 +103,15 @@ func (s *Site) addMachine(ctx context.Context, name string) (err error) {
 // command returns a command that runs on the machine, in the home directory of an ordinary user.
 func (m *machine) command(ctx context.Context, user string, args ...string) *exec.Cmd {
 	line, dir := []string{"--mount", "--uts", "--net", "--target", strconv.Itoa(m.keeper.Process.Pid), "env"}, "/"
+	path := "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 	if uid, home, ordinary := m.site.account(user); ordinary {
+		if m.site.Rootless() {
+			path = filepath.Dir(Bundled) + ":" + path
+		}
 		line, dir = slices.Insert(line, 0, "--setuid", strconv.Itoa(uid), "--setgid", strconv.Itoa(uid)), home
 	}
 	cmd := exec.CommandContext(ctx, "nsenter", slices.Concat(line, []string{"--chdir", dir}, args)...)
-	cmd.Env = []string{"PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=" + dir, "USER=" + user}
+	cmd.Env = []string{"PATH=" + path, "HOME=" + dir, "USER=" + user}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	return cmd
 }
@@ -160,6 +180,9 @@ func (m *machine) end() error {
 
 // KillNode cuts a node off, and kills slurmd, the jobs, the agent and the guests there. Reboot brings it back.
 func (s *Site) KillNode(ctx context.Context, node string) error {
+	if s.Rootless() {
+		return errors.Join(s.Plug(ctx, node, false), s.machines[node].killAll())
+	}
 	guests, err := labrun.Machines(filepath.Dir(s.jobsDir(node)))
 	_, killErr := s.Lab.KillNode(ctx, node, nil)
 	return errors.Join(err, killErr, s.machines[node].killAll(), labrun.Kill(guests...))
@@ -167,7 +190,7 @@ func (s *Site) KillNode(ctx context.Context, node string) error {
 
 // KillSlurmd cuts a node off and kills only its slurmd. Its guests keep running. Reconnect brings it back.
 func (s *Site) KillSlurmd(ctx context.Context, node string) error {
-	errs := []error{s.Lab.Plug(ctx, node, false)}
+	errs := []error{s.Plug(ctx, node, false)}
 	for pid, line := range s.Processes(node) {
 		if strings.HasPrefix(line, "slurmd ") {
 			errs = append(errs, labrun.Kill(pid))
@@ -178,12 +201,16 @@ func (s *Site) KillSlurmd(ctx context.Context, node string) error {
 
 // Reconnect connects a node again, and starts its slurmd with these flags.
 func (s *Site) Reconnect(ctx context.Context, node string, flags ...string) error {
-	return errors.Join(s.Lab.Plug(ctx, node, true), s.machines[node].daemon(Root, append([]string{"slurmd", "-D"}, flags...)...))
+	return errors.Join(s.Plug(ctx, node, true), s.machines[node].daemon(Root, append([]string{"slurmd", "-D"}, flags...)...))
 }
 
 // Reboot does to a node that was killed what a reboot does: it empties /run and the control groups.
 func (s *Site) Reboot(ctx context.Context, node string) error {
-	_, err := s.Run(ctx, node, Root, "find", "/run/fermata-jobs", "/run/slurmd", "-mindepth", "1", "-delete")
+	find := []string{"find", "/run/fermata-jobs"}
+	if s.Rootless() {
+		find = []string{"find", "/dev/shm", "/tmp"}
+	}
+	_, err := s.Run(ctx, node, Root, append(find, "/run/slurmd", "-mindepth", "1", "-delete")...)
 	for _, group := range s.cgroups {
 		err = errors.Join(err, removeCgroup(filepath.Join(group, "slurm_"+node)))
 	}
@@ -192,6 +219,19 @@ func (s *Site) Reboot(ctx context.Context, node string) error {
 
 // Leftovers lists what jobs have left on the nodes: guests, their files, certificates and processes.
 func (s *Site) Leftovers() (left []string, err error) {
+	for name := range s.machines {
+		for _, line := range s.Processes(name) {
+			if strings.Contains(line, "fermata ") || strings.Contains(line, "qemu-system") {
+				left = append(left, line)
+			}
+		}
+		if s.Rootless() {
+			left = append(left, s.Temporary(name)...)
+		}
+	}
+	if s.Rootless() {
+		return left, nil
+	}
 	guests, err := labrun.Machines(s.Lab.Dir)
 	for _, pid := range guests {
 		left = append(left, fmt.Sprint("QEMU ", pid))
@@ -200,13 +240,6 @@ func (s *Site) Leftovers() (left []string, err error) {
 	for _, pattern := range []string{jobs, s.Lab.MemoryDir() + "/*/*", s.Lab.Dir + "/nodes/*/state/guests/*"} {
 		files, _ := filepath.Glob(pattern) // well-formed
 		left = append(left, files...)
-	}
-	for name := range s.machines {
-		for _, line := range s.Processes(name) {
-			if strings.Contains(line, "fermata ") {
-				left = append(left, line)
-			}
-		}
 	}
 	return left, err
 }

@@ -1,6 +1,8 @@
 // Package slurmsite runs a real Slurm beside a lab: munged, slurmctld, and a slurmd on each node, with two ordinary
 // users. Each machine has its own /etc, /run and /usr, in a mount namespace. So the samples in configs are
 // installed as they are, and nothing on the host changes.
+//
+// A rootless site has no lab, and nothing of Fermata but a bundle that its users can read.
 package slurmsite
 
 import (
@@ -46,13 +48,14 @@ type Config struct {
 	Replicas bool   // two coordinators, and three etcd members
 	Members  int    // how many users it has beside Alice and Bob
 	Settings string // further lines of slurm.conf
+	Rootless bool   // no daemons, hooks or settings of Fermata; jobs bring their own
 }
 
 // Site is a running installation.
 //
 // Concurrency: several goroutines may run commands and jobs at the same time.
 type Site struct {
-	Lab        *labrun.Scratch
+	Lab        *labrun.Scratch // nil on a rootless site, like Repository
 	Repository *labrun.FaultyRepository
 	GuestDir   string // a copy that all users can read
 
@@ -85,7 +88,10 @@ func Expedites() bool { return Version() >= "25.11" }
 
 // Start starts a site, and returns when all nodes are idle. The caller must call End. After an error, nothing is left.
 func Start(ctx context.Context, cfg Config) (_ *Site, err error) {
-	const parent = "/dev/shm" // users must be able to reach it
+	parent := "/dev/shm" // users must be able to reach it
+	if cfg.Rootless {
+		parent = "/var/tmp" // in memory, a job's checkpoints would count against its --mem
+	}
 	if cfg.Fermata != "" {
 		if cfg.Fermata, err = filepath.Abs(cfg.Fermata); err != nil {
 			return nil, err
@@ -100,22 +106,14 @@ func Start(ctx context.Context, cfg Config) (_ *Site, err error) {
 			err = errors.Join(fmt.Errorf("start Slurm: %w\n%s", err, s.Logs()), s.End())
 		}
 	}()
-	if s.Repository, err = labrun.NewFaultyRepository(parent); err != nil {
+	if err := errors.Join(s.makeCgroups(), s.installSlurm(ctx)); err != nil {
 		return nil, err
 	}
-	s.Lab, err = labrun.NewScratchOf(ctx, parent, "slurm", len(Nodes), func(l *labrun.Lab) {
-		if l.Args = []string{"--repository", s.Repository.Path}; cfg.Replicas {
-			l.Args = append(l.Args, "--coordinators", "2")
-		}
-		if cfg.Fermata != "" {
-			l.Fermata = cfg.Fermata
-		}
-	})
-	if err != nil {
-		return nil, err
+	provide := s.installFermata
+	if cfg.Rootless {
+		provide = s.unpackBundle
 	}
-	s.Repository.Tidy()
-	if err := errors.Join(s.makeCgroups(), s.install(ctx, cfg)); err != nil {
+	if err := provide(ctx); err != nil {
 		return nil, err
 	}
 	if err := s.addMembers(ctx); err != nil {
@@ -143,17 +141,13 @@ func Start(ctx context.Context, cfg Config) (_ *Site, err error) {
 	return s, s.AwaitIdle(ctx)
 }
 
-// installScript installs the software and the samples. Its working directory is that of the site.
-const installScript = `set -e
-chmod 755 .
-mkdir -p munge log state bin local/lib guest head
-cp "$FERMATA" bin/fermata
-cc -shared -fPIC -Wall -Wextra -Werror -o local/lib/spank_fermata.so "$CONFIGS/slurm/spank_fermata.c"
+// slurmScript installs Slurm and its users. Its working directory is that of the site.
+const slurmScript = `chmod 755 .
+mkdir -p munge log state bin local/lib guest
 cp "$GUESTS/vmlinuz" "$GUESTS/initrd.img" "$GUESTS/initrd-disks.img" guest
 cp -a /etc etc
 rm -rf etc/slurm etc/fermata
-mkdir etc/slurm etc/fermata
-cp "$CONFIGS"/slurm/fermata-hook "$CONFIGS"/slurm/*.conf etc/slurm
+mkdir etc/slurm
 cp -r "$CONFIGS" configs
 printf '%s' "$SLURM_TEXT" >etc/slurm/slurm.conf
 echo ConstrainRAMSpace=yes >etc/slurm/cgroup.conf
@@ -168,22 +162,57 @@ for user in $USERS; do
 done
 chmod 755 home
 chmod -R a+rX bin local guest configs etc/slurm etc/hosts munge
-cp "$LAB"/certs/operator.* "$LAB/certs/ca.crt" head
-sed -n '/^coordinators:/,/^[a-z]/{s/^coordinators:/coordinator:/p;/^ /p}' "$LAB/nodes/n1/agent.yaml" >head/operator.yaml
-chown -R slurm head state log
+chown -R slurm state log
 (umask 77; printf '%s' "$MUNGE_KEY" >munge/key)
 `
 
-func (s *Site) install(ctx context.Context, cfg Config) error {
-	configs, configsErr := filepath.Abs(cfg.Configs)
-	guests, guestsErr := filepath.Abs(cfg.GuestDir)
+// fermataScript installs our software and the samples, likewise.
+const fermataScript = `mkdir head etc/fermata
+cp "$FERMATA" bin/fermata
+cc -shared -fPIC -Wall -Wextra -Werror -o local/lib/spank_fermata.so configs/slurm/spank_fermata.c
+cp configs/slurm/fermata-hook configs/slurm/*.conf etc/slurm
+printf '%s\n' 'Include fermata.conf' PrologSlurmctld=/etc/slurm/fermata-hook >>etc/slurm/slurm.conf
+chmod -R a+rX bin local etc/slurm
+cp "$LAB"/certs/operator.* "$LAB/certs/ca.crt" head
+sed -n '/^coordinators:/,/^[a-z]/{s/^coordinators:/coordinator:/p;/^ /p}' "$LAB/nodes/n1/agent.yaml" >head/operator.yaml
+chown -R slurm head
+`
+
+func (s *Site) installSlurm(ctx context.Context) error {
+	configs, configsErr := filepath.Abs(s.cfg.Configs)
+	guests, guestsErr := filepath.Abs(s.cfg.GuestDir)
 	if err := errors.Join(configsErr, guestsErr); err != nil {
 		return err
 	}
 	s.GuestDir = s.path("guest")
-	cmd := exec.CommandContext(ctx, "sh", "-c", installScript)
-	cmd.Dir, cmd.Env = s.dir, append(os.Environ(), "FERMATA="+s.Lab.Fermata, "CONFIGS="+configs, "GUESTS="+guests, "LAB="+s.Lab.Dir,
+	return s.install(ctx, slurmScript, "CONFIGS="+configs, "GUESTS="+guests,
 		"SLURM_TEXT="+s.slurmConf(), "MUNGE_KEY="+rand.Text()+rand.Text(), fmt.Sprintf("USERS=%s:%d %s:%d", Alice, UIDs[Alice], Bob, UIDs[Bob]))
+}
+
+// installFermata starts the lab, whose daemons are those of the site.
+func (s *Site) installFermata(ctx context.Context) (err error) {
+	parent := filepath.Dir(s.dir)
+	if s.Repository, err = labrun.NewFaultyRepository(parent); err != nil {
+		return err
+	}
+	s.Lab, err = labrun.NewScratchOf(ctx, parent, "slurm", len(Nodes), func(l *labrun.Lab) {
+		if l.Args = []string{"--repository", s.Repository.Path}; s.cfg.Replicas {
+			l.Args = append(l.Args, "--coordinators", "2")
+		}
+		if s.cfg.Fermata != "" {
+			l.Fermata = s.cfg.Fermata
+		}
+	})
+	if err != nil {
+		return err
+	}
+	s.Repository.Tidy()
+	return s.install(ctx, fermataScript, "FERMATA="+s.Lab.Fermata, "LAB="+s.Lab.Dir)
+}
+
+func (s *Site) install(ctx context.Context, script string, variables ...string) error {
+	cmd := exec.CommandContext(ctx, "sh", "-ec", script)
+	cmd.Dir, cmd.Env = s.dir, append(os.Environ(), variables...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("install: %w: %s", err, out)
 	}
@@ -195,6 +224,10 @@ func (s *Site) slurmConf() string {
 	confinement := "ProctrackType=proctrack/linuxproc"
 	if s.HasCgroups() {
 		confinement = "ProctrackType=proctrack/cgroup\nTaskPlugin=task/cgroup"
+	}
+	memory := "512"
+	if s.Rootless() {
+		memory = "768" // a job's daemons count against it
 	}
 	var requeues string
 	if Expedites() {
@@ -211,7 +244,7 @@ SlurmdLogFile=DIR/log/slurmd-%n.log
 SlurmdParameters=config_overrides
 SelectType=select/cons_tres
 SelectTypeParameters=CR_Core_Memory
-DefMemPerCPU=512
+DefMemPerCPU=`+memory+`
 PreemptType=preempt/partition_prio
 PreemptMode=REQUEUE
 ReturnToService=2
@@ -220,10 +253,8 @@ MessageTimeout=10
 PrologEpilogTimeout=15
 SchedulerParameters=bf_interval=2,sched_interval=1,batch_sched_delay=0`+requeues+`
 `+confinement+`
-Include fermata.conf
 # All nodes share one clock, so credentials may expire soon. A requeued job then waits 11 s.
 AuthInfo=cred_expire=10
-PrologSlurmctld=/etc/slurm/fermata-hook
 NodeName=n[1-3] CPUs=16 RealMemory=8192
 PartitionName=main Nodes=ALL Default=YES DefaultTime=30 PriorityTier=1 GraceTime=60
 PartitionName=urgent Nodes=ALL DefaultTime=5 PriorityTier=2 PreemptMode=OFF
