@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -12,6 +11,7 @@ import (
 
 	"fermata/nodeagent/fabric"
 	"fermata/protocol/fault"
+	"fermata/vmm/qmp"
 )
 
 // keptIdle is the number of idle connections kept for later calls: about as many as guests are
@@ -54,12 +54,11 @@ func errGone() error { return fmt.Errorf("the node's data plane is not running: 
 
 // hello opens a connection. An empty token begins a new session.
 func hello(ctx context.Context, socket, token string, settings Settings) (*conn, reply, error) {
-	var d net.Dialer
-	c, err := d.DialContext(ctx, "unix", socket)
+	c, err := qmp.Connect(ctx, socket)
 	if err != nil {
 		return nil, reply{}, err
 	}
-	con := newConn(c.(*net.UnixConn))
+	con := newConn(c)
 	answer, _, err := exchange(ctx, con, request{Op: opHello, Version: protocolVersion, Session: token, Settings: settings}, nil)
 	if err == nil && answer.Error != nil {
 		err = answer.Error

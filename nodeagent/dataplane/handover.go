@@ -15,6 +15,7 @@ import (
 
 	"fermata/nodeagent/fabric"
 	"fermata/vmm/descriptor"
+	"fermata/vmm/qmp"
 )
 
 // In a handover, the data plane freezes its fabric, writes its state to a file in memory and
@@ -44,12 +45,11 @@ func (c *Client) upgrade(ctx context.Context, socket string) (*clientSession, er
 	c.otherBuild.Store(false)
 	asking, cancel := context.WithTimeoutCause(ctx, c.callBudget, errLate)
 	defer cancel()
-	var d net.Dialer
-	u, err := d.DialContext(asking, "unix", socket)
+	u, err := qmp.Connect(asking, socket)
 	if err != nil {
 		return nil, err
 	}
-	con := newConn(u.(*net.UnixConn))
+	con := newConn(u)
 	defer con.close()
 	if err := con.checkPeer(); err != nil {
 		return nil, err

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"strings"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -46,8 +47,9 @@ func serverAt(listener *os.File, socket string, log hclog.Logger) (*Server, erro
 		return nil, fmt.Errorf("use descriptor %d as listener: %w; only an agent can start this process", listenerFD, err)
 	}
 	u, ok := l.(*net.UnixListener)
-	if !ok || u.Addr().String() != socket {
+	shortCut := strings.HasPrefix(l.Addr().String(), "/proc/self/fd/") // see qmp.Listen
+	if !ok || u.Addr().String() != socket && !shortCut {
 		return nil, fmt.Errorf("the inherited listener is at %s, want %s", l.Addr(), socket)
 	}
-	return NewServer(u, log)
+	return newServer(u, socket, log)
 }

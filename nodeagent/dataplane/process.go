@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,6 +17,7 @@ import (
 
 	"fermata/nodeagent/internal/helperproc"
 	"fermata/protocol/wait"
+	"fermata/vmm/qmp"
 )
 
 const (
@@ -109,15 +109,11 @@ func (c *Client) start(ctx context.Context, socket string) (*clientSession, erro
 	if err := os.Remove(socket); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: socket, Net: "unix"})
+	l, err := qmp.Listen(socket) // the path may be long
 	if err != nil {
 		return nil, err
 	}
-	l.SetUnlinkOnClose(false) // the process keeps using the socket
 	defer l.Close()
-	if err := os.Chmod(socket, 0o600); err != nil {
-		return nil, err
-	}
 	f, err := l.File()
 	if err != nil {
 		return nil, err
@@ -149,15 +145,14 @@ func (c *Client) End(ctx context.Context) error {
 func endProcess(ctx context.Context, socket string) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, endBudget, errLate)
 	defer cancel()
-	var d net.Dialer
-	u, err := d.DialContext(ctx, "unix", socket)
+	u, err := qmp.Connect(ctx, socket)
 	if isGone(err) {
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("end data plane at %s: %w", socket, err)
 	}
-	con := newConn(u.(*net.UnixConn))
+	con := newConn(u)
 	defer con.close()
 	answer, _, err := exchange(ctx, con, request{Op: opEnd}, nil)
 	if isGone(err) { // the process was already ending

@@ -39,6 +39,7 @@ const (
 // Concurrency: safe for use by several goroutines.
 type Server struct {
 	listener    *net.UnixListener // immutable
+	path        string            // immutable; of the listener
 	inode       uint64            // immutable after resume; of the socket's path
 	log         hclog.Logger      // immutable
 	fencer      *fencer.Fencer    // immutable
@@ -74,7 +75,12 @@ type session struct {
 // NewServer returns a data plane that serves a listener. It accepts only agents that run as the
 // same user.
 func NewServer(l *net.UnixListener, log hclog.Logger) (*Server, error) {
-	inode, err := inodeOf(l)
+	return newServer(l, l.Addr().String(), log)
+}
+
+// newServer is NewServer for a listener whose address may be a short cut of another process to its path.
+func newServer(l *net.UnixListener, path string, log hclog.Logger) (*Server, error) {
+	inode, err := inodeOf(path)
 	if err != nil {
 		return nil, fmt.Errorf("check the data plane's socket: %w", err)
 	}
@@ -83,14 +89,14 @@ func NewServer(l *net.UnixListener, log hclog.Logger) (*Server, error) {
 		return nil, err
 	}
 	return &Server{
-		listener: l, inode: inode, log: log, fencer: fencer.New(log), incarnation: token, needlessFor: needlessFor, lookEvery: lookEvery,
+		listener: l, path: path, inode: inode, log: log, fencer: fencer.New(log), incarnation: token, needlessFor: needlessFor, lookEvery: lookEvery,
 		guests: map[guestKey]*process{}, needed: time.Now(),
 	}, nil
 }
 
-// inodeOf returns the inode that is now at the path of a listener.
-func inodeOf(l *net.UnixListener) (uint64, error) {
-	info, err := os.Stat(l.Addr().String())
+// inodeOf returns the inode that is now at a path.
+func inodeOf(path string) (uint64, error) {
+	info, err := os.Stat(path)
 	if err != nil {
 		return 0, err
 	}
@@ -180,7 +186,7 @@ func (s *Server) lookRound(ctx context.Context) {
 func (s *Server) needless() string {
 	// Without the socket's path, no agent can find the process. The next agent starts
 	// another one.
-	inode, err := inodeOf(s.listener)
+	inode, err := inodeOf(s.path)
 	orphaned := err != nil || inode != s.inode
 	s.mu.Lock()
 	defer s.mu.Unlock()

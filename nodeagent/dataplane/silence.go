@@ -1,9 +1,9 @@
 package dataplane
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"strconv"
 	"strings"
@@ -11,6 +11,7 @@ import (
 
 	"fermata/protocol/fault"
 	"fermata/vmm/descriptor"
+	"fermata/vmm/qmp"
 )
 
 const (
@@ -65,7 +66,7 @@ func explainLate(err error, socket, what string) error {
 // wait for the budget of a call for each of them.
 func (a *clientSession) doubt() {
 	// This does not block: the kernel accepts the connection and buffers the request.
-	u, err := net.DialUnix("unix", nil, &net.UnixAddr{Name: a.socket, Net: "unix"})
+	u, err := qmp.Connect(context.Background(), a.socket)
 	if err != nil {
 		return // the next call returns the reason
 	}
