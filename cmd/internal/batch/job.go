@@ -92,7 +92,7 @@ node of the job, as its user or as root.`,
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			ctx := c.Context()
-			job, err := remote.JobsDir(o.Env.Getenv).Find(n.id())
+			job, err := remote.FindJob(o.Env.Getenv, n.id())
 			if err == nil {
 				err = call(ctx, remote.JobTarget(job), func(conn *remote.Conn) error { return checkpointOwn(ctx, o, conn) })
 			}

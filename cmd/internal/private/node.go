@@ -9,13 +9,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/rootless"
 	"fermata/nodeagent/admission"
 	"fermata/protocol/identity"
 )
-
-// admissionsDir is the directory of package admission, in the Disk of a node's Scratch.
-const admissionsDir = "jobs"
 
 // Node is what an attempt has on this node. The leading process and the anchor of its node have the same.
 type Node struct {
@@ -48,7 +46,7 @@ func (t ticket) enter(ctx context.Context, getenv func(string) string) (n *Node,
 	if n.scratch, err = places.Open(t.Name + "-" + n.name); err != nil {
 		return nil, err
 	}
-	n.Jobs = admission.Dir(n.path(admissionsDir))
+	n.Jobs = admission.Dir(n.path(remote.OwnJobsDir))
 	if err := n.admit(); err != nil {
 		return nil, errors.Join(err, n.Close(ctx))
 	}

@@ -2,15 +2,30 @@ package remote
 
 import (
 	"cmp"
+	"path/filepath"
 	"regexp"
 	"strings"
 
+	"fermata/cmd/internal/rootless"
 	"fermata/nodeagent/admission"
 )
 
 // JobsDir returns the directory in which jobs find their certificates.
 func JobsDir(getenv func(string) string) admission.Dir {
 	return cmp.Or(admission.Dir(getenv(EnvJobsDir)), admission.DefaultDir)
+}
+
+// OwnJobsDir is the name of JobsDir in the rootless.Scratch of a job that has brought its own daemons.
+const OwnJobsDir = "jobs"
+
+// FindJob returns a job that runs on this node, with its own daemons or in an installation.
+func FindJob(getenv func(string) string, id string) (admission.Job, error) {
+	for _, dir := range rootless.PlacesOf(getenv).InUse() {
+		if job, err := admission.Dir(filepath.Join(dir, OwnJobsDir)).Find(id); err == nil {
+			return job, nil
+		}
+	}
+	return JobsDir(getenv).Find(id)
 }
 
 // JobTarget returns the coordinators of a job, and its certificate.

@@ -81,7 +81,7 @@ type machineConfig struct {
 // overrides a lab. Without any of these, an ordinary user's commands go to OwnLab.
 func (o Options) Resolve(getenv func(string) string) (Target, error) {
 	if id := getenv(EnvJob); id != "" && len(o.Coordinator) == 0 && o.Lab == "" && o.Cert == "" {
-		job, err := JobsDir(getenv).Find(JobID(id))
+		job, err := FindJob(getenv, JobID(id))
 		return JobTarget(job), err
 	}
 	if lab, applies := o.OwnLab(getenv); applies {

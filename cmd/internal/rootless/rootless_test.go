@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -63,6 +64,9 @@ func TestScratch_LastsAsLongAsSomebodyHasIt(t *testing.T) {
 		noErr(t, f.Close())
 	}
 	noErr(t, first.Close(t.Context()))
+	if used := p.InUse(); !slices.Contains(used, second.Disk) || slices.Contains(used, killed.Disk) {
+		t.Errorf("in use: %q", used)
+	}
 	noErr(t, p.Sweep(t.Context()))
 	if !exists(second.Disk+"/overlay") || !exists(second.Memory) || exists(killed.Disk) || exists(killed.Memory) {
 		t.Error("the sweep has not removed exactly the directories that nobody has")

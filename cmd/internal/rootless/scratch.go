@@ -104,8 +104,8 @@ func (s *Scratch) Close(ctx context.Context) (err error) {
 	return err
 }
 
-// Sweep removes what killed processes of this user have left in these places, and in the usual ones.
-func (p Places) Sweep(ctx context.Context) (err error) {
+// all returns what looks like this user's directories, in these places and in the usual ones.
+func (p Places) all() (dirs []string) {
 	for _, place := range slices.Compact([]string{p.Memory, p.Disk, "/tmp", "/var/tmp"}) {
 		if kindOf(place) == shared { // another machine may have the lock
 			continue
@@ -113,9 +113,28 @@ func (p Places) Sweep(ctx context.Context) (err error) {
 		entries, _ := os.ReadDir(place) // a site may forbid that
 		for _, e := range entries {
 			if strings.HasPrefix(e.Name(), prefix()) {
-				err = cmp.Or(err, sweep(ctx, filepath.Join(place, e.Name())))
+				dirs = append(dirs, filepath.Join(place, e.Name()))
 			}
 		}
+	}
+	return dirs
+}
+
+// InUse returns the directories that a process of this user has.
+func (p Places) InUse() []string {
+	return slices.DeleteFunc(p.all(), func(dir string) bool {
+		f, err := lock(dir, unix.LOCK_EX|unix.LOCK_NB)
+		if err == nil {
+			_ = f.Close() // only locked
+		}
+		return !errors.Is(err, unix.EWOULDBLOCK)
+	})
+}
+
+// Sweep removes what killed processes of this user have left.
+func (p Places) Sweep(ctx context.Context) (err error) {
+	for _, dir := range p.all() {
+		err = cmp.Or(err, sweep(ctx, dir))
 	}
 	return err
 }
