@@ -154,7 +154,7 @@ func (r *runner) prepare(ctx context.Context) (err error) {
 		s, err = r.containerSpec()
 	}
 	if err == nil {
-		err = r.accelerate(s)
+		err = errors.Join(r.accelerate(s), r.allowLongPauses(s))
 	}
 	if err != nil {
 		return err
