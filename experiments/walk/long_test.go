@@ -69,9 +69,14 @@ func TestLong_RepeatedWork(t *testing.T) {
 }
 
 // TestLong_WalkJob has a job that is saved, and one that is killed. It takes about 5 minutes.
-func TestLong_WalkJob(t *testing.T) {
+func TestLong_WalkJob(t *testing.T) { walkJobs(t, "job") }
+
+// TestLong_WalkOwnJob has the same without an installation. It takes about 4 minutes.
+func TestLong_WalkOwnJob(t *testing.T) { walkJobs(t, "own-job") }
+
+func walkJobs(t *testing.T, step string) {
 	cfg := prepared(t, "-seed", containerSeed).nth(0)
-	cfg.Script = []plan.Move{{Step: "job", Seed: 4}, {Step: "job", Seed: 0}}
+	cfg.Script = []plan.Move{{Step: step, Seed: 4}, {Step: step, Seed: 0}}
 	out, err := walkSeed(t.Context(), cfg, t.Output())
 	if err != nil || out.Finding != nil {
 		t.Fatalf("found %v, %v", out.Finding, err)

@@ -1,12 +1,15 @@
 package rig
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -15,8 +18,9 @@ import (
 // JobUser is the ID of the user of batch jobs, "nobody".
 const JobUser = 65534
 
-// jobSiteScript runs in the rig's directory. It gives the user programs, a kernel, a cache, and a launcher that starts
-// the anchors of two nodes. Its fifth argument is the directory of n1's jobs.
+// jobSiteScript runs in the rig's directory. It gives the user programs, a kernel, a cache, and launchers that start
+// the anchors of two nodes. The fifth argument of the first is the directory of n1's jobs. The second is for jobs that
+// bring their own daemons.
 const jobSiteScript = `[ ! -d site ] || exit 0
 mkdir site
 cp "$1" site/fermata
@@ -31,9 +35,17 @@ for node in n1 n2; do
 done
 wait; wait
 END
+cat >site/own-launcher <<'END'
+trap 'kill $anchors' TERM
+for node in n1 n2; do
+	SLURMD_NODENAME=$node "$@" &
+	anchors="$anchors $!"
+done
+wait; wait
+END
 chmod -R a+rX site
 chmod 755 . n1 n2
-mkdir -m 1777 site/cache`
+mkdir -m 1777 site/cache site/tmp`
 
 // OfferJobs prepares the first two nodes for jobs with containers. It may be repeated.
 func (r *Rig) OfferJobs(ctx context.Context, guestDir string) error {
@@ -63,15 +75,48 @@ func (r *Rig) hook(ctx context.Context, args ...string) error {
 // RunCommand returns the user's "fermata run" for a job on both nodes. It has a session of its own.
 func (r *Rig) RunCommand(ctx context.Context, id, dir string, args ...string) *exec.Cmd {
 	site := r.Path("site")
-	cmd := r.Nodes[0].command(ctx, append([]string{
+	return r.asJobUser(ctx, dir,
+		[]string{"FERMATA_JOBS_DIR=" + r.Path(r.Nodes[0].Name, "jobs"), "FERMATA_CONTAINER_CACHE=" + site + "/cache"},
+		append([]string{"run", "--job", id, "--nodes=2", "--launcher=sh " + site + "/launcher"}, args...))
+}
+
+// OwnRunCommand is RunCommand for a job that brings its own daemons, and keeps its checkpoints in private.
+func (r *Rig) OwnRunCommand(ctx context.Context, id, dir, private string, args ...string) *exec.Cmd {
+	return r.asJobUser(ctx, dir, []string{"SLURMD_NODENAME=n1"}, append([]string{
+		"run", "--job", id, "--nodes=2", "--launcher=sh " + r.Path("site", "own-launcher"), "--private-dir", private,
+		"--accel=tcg", // the user may be unable to open /dev/kvm
+	}, args...))
+}
+
+// InJob runs a command of the user with the certificate of a job that has its own daemons.
+func (r *Rig) InJob(ctx context.Context, id string, args ...string) error {
+	return run(r.asJobUser(ctx, "/", []string{"FERMATA_JOB=" + id}, args))
+}
+
+// JobTemp is the TMPDIR of jobs.
+func (r *Rig) JobTemp() string { return r.Path("site", "tmp") }
+
+func (r *Rig) asJobUser(ctx context.Context, dir string, variables, args []string) *exec.Cmd {
+	cmd := r.Nodes[0].command(ctx, slices.Concat([]string{
 		"setpriv", fmt.Sprint("--reuid=", JobUser), fmt.Sprint("--regid=", JobUser), "--clear-groups",
-		"env", "--ignore-environment", "--chdir", dir, "PATH=/usr/bin:/bin", "HOME=" + dir,
-		"FERMATA_JOBS_DIR=" + r.Path(r.Nodes[0].Name, "jobs"), "FERMATA_CONTAINER_CACHE=" + site + "/cache",
-		"FERMATA_CONTAINER_KERNEL=" + site + "/vmlinuz",
-		site + "/fermata", "run", "--job", id, "--nodes=2", "--launcher=sh " + site + "/launcher",
-	}, args...)...)
+		"env", "--ignore-environment", "--chdir", dir, "PATH=/usr/bin:/bin", "HOME=" + dir, "TMPDIR=" + r.JobTemp(),
+		"FERMATA_CONTAINER_KERNEL=" + r.Path("site", "vmlinuz"),
+	}, variables, []string{r.Path("site", "fermata")}, args)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	return cmd
+}
+
+// JobProcesses returns the command lines of the processes that have JobTemp in their environment, or name it.
+func (r *Rig) JobProcesses() (lines []string) {
+	all, _ := filepath.Glob("/proc/[0-9]*") // well-formed
+	for _, dir := range all {
+		line, _ := os.ReadFile(dir + "/cmdline") // it has ended
+		variables, _ := os.ReadFile(dir + "/environ")
+		if bytes.Contains(append(variables, line...), []byte(r.JobTemp())) {
+			lines = append(lines, strings.ReplaceAll(string(line), "\x00", " "))
+		}
+	}
+	return lines
 }
 
 // KillSession kills all processes of the session that a command leads.

@@ -39,13 +39,22 @@ type batchJob struct {
 	*act
 	key, dir, image string
 	output          *os.File // of all attempts
+	site            jobSite
 }
 
 // job runs a job through two attempts, often with a prune between them. The first ends with a last checkpoint, or is
 // killed after work that its checkpoint lacks. The directory must then be as after one undisturbed run.
-func (a *act) job() (err error) {
+func (a *act) job() error { return a.jobIn(func(j *batchJob) jobSite { return installedSite{j} }) }
+
+// ownJob is job for one that brings its own daemons.
+func (a *act) ownJob() error {
+	return a.jobIn(func(j *batchJob) jobSite { return &ownSite{batchJob: j} })
+}
+
+func (a *act) jobIn(site func(*batchJob) jobSite) (err error) {
 	key := a.newName("job")
 	j := &batchJob{act: a, key: key, dir: a.rig.Path(key, "run"), image: a.rig.Path(key, "image.oci")}
+	j.site = site(j)
 	interrupt, how := j.warn, "saved"
 	if a.oneIn(2) {
 		interrupt, how = j.kill, "killed"
@@ -60,14 +69,14 @@ func (a *act) job() (err error) {
 		return err
 	}
 	if a.oneIn(2) {
-		if err := a.run("repo prune --compact-below 0.99"); err != nil {
+		if err := j.site.prune(); err != nil {
 			return err
 		}
 	}
 	if err := j.attempt("b", j.finish); err != nil {
 		return err
 	}
-	return j.judge(want)
+	return cmp.Or(j.judge(want), j.site.judge())
 }
 
 // prepare makes the image and the directory. It returns what that must have at the end.
@@ -112,11 +121,10 @@ type running struct {
 // attempt runs the job between its prolog and its epilog, while accompany leads it to its end.
 func (j *batchJob) attempt(suffix string, accompany func(running) error) error {
 	id := j.key + suffix
-	if err := j.rig.BeginJob(j.ctx, id); err != nil {
+	cmd, err := j.site.begin(id, "--key", j.key, "--memory=192MiB", "--interval=never", j.image, "sh", "/job.sh")
+	if err != nil {
 		return err
 	}
-	cmd := j.rig.RunCommand(j.ctx, id, j.dir, "--key", j.key, "--memory=192MiB", "--interval=never",
-		j.image, "sh", "/job.sh")
 	cmd.Stdout, cmd.Stderr = j.output, j.output
 	if err := cmd.Start(); err != nil {
 		return err
@@ -126,11 +134,11 @@ func (j *batchJob) attempt(suffix string, accompany func(running) error) error {
 		defer close(r.ended)
 		_ = cmd.Wait() // endsWith looks at the state
 	}()
-	err := accompany(r)
+	err = accompany(r)
 	rig.KillSession(cmd)
 	<-r.ended
 	j.log("  job %s: %s; it has printed %q", id, cmd.ProcessState, j.printed())
-	return cmp.Or(err, j.rig.EndJob(j.ctx, id))
+	return cmp.Or(err, j.site.end(id))
 }
 
 func (r running) hasEnded() bool {
@@ -179,7 +187,7 @@ func (j *batchJob) endsWith(r running, status int) error {
 }
 
 func (j *batchJob) open(gates string) error {
-	return j.run("exec %s/g1 -- touch %s", j.clusterName(), gates)
+	return j.site.command("exec", j.clusterName()+"/g1", "--", "touch", gates)
 }
 
 // warn lets the job take its last checkpoint, mostly while it works.
@@ -198,7 +206,7 @@ func (j *batchJob) kill(r running) error {
 	if err := j.prints(r, "stage 1\n"); err != nil {
 		return err
 	}
-	if err := cmp.Or(j.run("checkpoint %s", j.clusterName()), j.open("/dev/shm/gate1")); err != nil {
+	if err := cmp.Or(j.site.command("checkpoint", j.clusterName()), j.open("/dev/shm/gate1")); err != nil {
 		return err
 	}
 	return j.prints(r, "stage 2\n")

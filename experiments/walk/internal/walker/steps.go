@@ -83,6 +83,7 @@ var steps = []step{
 	{"purge-cache", plan.Solo, 6, contained | staple, nil, (*act).purgeCache},
 	{"login", plan.Work, 8, contained | staple | onRound, nil, (*act).login},
 	{"job", plan.Solo, 3, contained | staple, nil, (*act).job},
+	{"own-job", plan.Solo, 2, contained | staple, nil, (*act).ownJob},
 
 	{"campaign-run", plan.Work, 1, ofCampaign, plannedPoints, startCampaign(campaign.Run)},
 	{"campaign-explore", plan.Work, 1, ofCampaign, plannedPoints, startCampaign(campaign.Explore)},
