@@ -42,7 +42,7 @@ func newWorkstation(t *testing.T, user int) workstation {
 	w.check(err)
 	w.check(run(t.Context(), "sh", "-ec", `cd "$0"; chmod 755 . ..; install "$1" fermata; install "${1%/*}/fermata-init" .
 cp "$2/vmlinuz" .; mkdir modules layer; cp -al "$2"/modules/* modules 2>/dev/null || cp -a "$2"/modules/* modules
-install -d -m 700 -o "$3" home home/work home/gates tmp; install -m 0 /dev/null closed; printf %s "$4" >layer/job.sh`,
+install -d -m 700 -o "$3" home home/case home/gates tmp; install -m 0 /dev/null closed; printf %s "$4" >layer/job.sh`,
 		w.dir, fermata, mustrun.GuestDir(t), w.user, workstationScript))
 	w.check(containers.Write(t.Context(), w.dir+"/image", v1.Config{}, w.dir+"/layer"))
 	t.Cleanup(func() {
@@ -121,7 +121,7 @@ func (w workstation) begin(flags ...string) localRun {
 	w.Helper()
 	file, err := os.CreateTemp(w.dir, "output")
 	w.check(err)
-	const script = `ip link set lo up; [ ! -e /dev/kvm ] || mount --bind "$0/closed" /dev/kvm; cd "$0/home/work"; u=$1; shift
+	const script = `ip link set lo up; [ ! -e /dev/kvm ] || mount --bind "$0/closed" /dev/kvm; cd "$0/home/case"; u=$1; shift
 exec setpriv --reuid=$u --regid=$u --clear-groups env -i HOME="$0/home" TMPDIR="$0/tmp" PATH=/usr/bin:/bin \
 	https_proxy=http://127.0.0.1:9 FERMATA_CONTAINER_KERNEL="$0/vmlinuz" "$0/fermata" run "$@" "$0/image" sh /job.sh`
 	cmd := exec.Command("sh", append([]string{"-ec", script, w.dir, w.user}, flags...)...)
@@ -180,11 +180,11 @@ func (w workstation) openGate() { w.check(os.WriteFile(w.dir+"/home/gates/open",
 
 func (w workstation) wantLog(want string) {
 	w.Helper()
-	if log, err := os.ReadFile(w.dir + "/home/work/log"); string(log) != want {
+	if log, err := os.ReadFile(w.dir + "/home/case/log"); string(log) != want {
 		w.Errorf("the log is %q, %v", log, err)
 	}
 	w.awaitNoProcess()
-	if left := w.list("home/work") + w.list("home/.fermata/jobs") + w.list("tmp"); left != "log" || w.inMemory() != nil {
+	if left := w.list("home/case") + w.list("home/.fermata/jobs") + w.list("tmp"); left != "log" || w.inMemory() != nil {
 		w.Errorf("the job has left %q and %q", left, w.inMemory())
 	}
 }
