@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"time"
@@ -160,6 +161,7 @@ func (r *runner) allowLongPauses(s *spec.Spec) error {
 
 // leadPrivately is lead with the job's own daemons.
 func (r *runner) leadPrivately(ctx context.Context) (result attempt.Result, err error) {
+	debug.FreeOSMemory() // the guests need what the conversion of their images has taken
 	saved := false
 	defer func() { err = r.countFailure(saved, err) }()
 	own, err := private.Open(ctx, private.Config{
