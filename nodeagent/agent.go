@@ -20,6 +20,7 @@ import (
 
 	"fermata/imageio/basefile"
 	"fermata/internal/daemonlog"
+	"fermata/internal/softlimit"
 	"fermata/nodeagent/admission"
 	"fermata/nodeagent/basecache"
 	"fermata/nodeagent/capture"
@@ -44,7 +45,6 @@ import (
 	"fermata/protocol/timeline"
 	"fermata/vmm/qemu/probe"
 	"fermata/vmm/tether"
-	"fermata/vmm/yama"
 )
 
 // exitBudget bounds a clean exit: the end of rounds, the wait for a call that still holds a
@@ -61,6 +61,8 @@ type Agent struct {
 
 	processors []*api.Processor // set by Run before the agent serves
 	numaNodes  uint32           // likewise
+	memoryDirs *ram.OwnDirs     // likewise
+	begun      time.Time        // when New was called; immutable
 
 	news   chan struct{}                   // holds one value, which makes the node register at once
 	orders chan *api.SupersededIncarnation // orders of the coordinator that are still to be carried out
@@ -110,7 +112,7 @@ func New(cfg Config) (*Agent, error) {
 	return &Agent{
 		cfg: cfg, observer: observer, log: cfg.Logger, incarnation: hex.EncodeToString(id),
 		news: make(chan struct{}, 1), orders: make(chan *api.SupersededIncarnation, maxOrders),
-		keeps: make(chan []*api.TierKeep, 1),
+		keeps: make(chan []*api.TierKeep, 1), memoryDirs: &ram.OwnDirs{}, begun: time.Now(),
 	}, nil
 }
 
@@ -163,9 +165,6 @@ func (a *Agent) assemble(p parts) {
 		Budget: a.newBudget(scratch), Scratch: scratch, Pacer: background, QEMU: p.qemu.Version.String(),
 		Observer: a.observer, Lazy: a.lazy, DrainBudget: a.cfg.DrainBudget, AtOnce: max(runtime.NumCPU()/2, 1),
 	}
-	if err := yama.Check(); err != nil {
-		a.log.Error("no checkpoint will work on this node", "error", err)
-	}
 	a.faults = injector.New(injector.Config{Host: a.host, Wire: a.wire, Lazy: a.lazy})
 	a.keeper = lifecycle.New(lifecycle.Config{
 		Host: a.host, Wire: a.wire, Rounds: a.rounds, Storage: a.storage, Files: files, Images: images,
@@ -194,7 +193,9 @@ func (a *Agent) limitTables(t *hostfile.Tables) {
 // Run recovers the guests of an earlier agent, then serves until ctx ends. Guests outlive it unless
 // Config.DestroyOn is the reason, or the agent is mortal.
 func (a *Agent) Run(ctx context.Context) (err error) {
-	tether.Set(a.cfg.Mortal)
+	if tether.Set(a.cfg.Mortal); a.cfg.Mortal || os.Geteuid() != 0 { // root's service has limits that are meant for it
+		softlimit.Lift()
+	}
 	if err := a.checkFirstStart(); err != nil {
 		return err
 	}
@@ -206,7 +207,10 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	if p.qemu, err = a.probe(ctx, p.journal); err != nil {
 		return err
 	}
-	a.processors, a.numaNodes = a.probeProcessors(ctx, p.qemu), a.countNUMANodes()
+	var probing sync.WaitGroup // starts further QEMUs, while the helpers start
+	defer probing.Wait()
+	info := p.qemu
+	probing.Go(func() { a.processors, a.numaNodes = a.probeProcessors(ctx, info), a.countNUMANodes() })
 	if p.jail, err = lifecycle.NewJail(a.cfg.QEMUUser, a.cfg.Cgroup, p.qemu, a.log); err != nil {
 		return err
 	}
@@ -228,12 +232,15 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, p.watchdog.Close()) }()
 	a.assemble(p)
+	a.warnOfLacks(p.qemu)
 	defer func() { err = errors.Join(err, a.tier.Close()) }()
 	for _, dir := range []string{a.host.GuestsDir(), a.cfg.MemoryDir} {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return fmt.Errorf("create directory: %w", err)
 		}
 	}
+	a.memoryDirs = ram.FindOwnDirs(a.cfg.MemoryDir)
+	defer a.memoryDirs.Close()
 
 	g, gctx := errgroup.WithContext(ctx)
 	repositoryTried := make(chan struct{})
@@ -260,6 +267,7 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 		default:
 			// Unless something is wrong, the first call finds the repository open.
 			<-repositoryTried
+			probing.Wait()
 			a.log.Info("agent is running", "node", a.cfg.Name, "address", a.cfg.Advertise, "incarnation", a.incarnation)
 			err = a.serve(gctx, serviceListener)
 		}

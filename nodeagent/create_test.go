@@ -12,6 +12,7 @@ import (
 	"fermata/nodeagent/journal"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/round"
 	"fermata/vmm/qemu"
 )
 
@@ -201,3 +202,5 @@ func TestLeave_ResumesAdoptedGuests(t *testing.T) {
 type stuckRounds struct{ guest.Rounds }
 
 func (stuckRounds) End(context.Context) error { return context.DeadlineExceeded }
+
+func (stuckRounds) GiveUpGuests(context.Context) round.Epoch { return 0 }

@@ -40,6 +40,7 @@
 //	cgroup      moves processes into control groups
 //	gatewayctl  (internal) carries resets and counts between gateways and the agent
 //	helperproc  (internal) starts the five processes below
+//	ordinary    (internal) tests the agent of an ordinary user
 //
 // Five packages run as processes of their own, and contain the agent's client:
 //

@@ -18,7 +18,7 @@ const jobPoll = time.Second
 func (a *Agent) watchJobs(ctx context.Context) {
 	var known []*api.Job
 	var said string
-	_ = wait.Until(ctx, jobPoll, func() (bool, error) {
+	for ctx.Err() == nil {
 		if now := a.roster.Attempts(a.cfg.Jobs); !slices.EqualFunc(now, known, (*api.Job).Is) {
 			known = now
 			a.tell()
@@ -38,6 +38,10 @@ func (a *Agent) watchJobs(ctx context.Context) {
 			said = err.Error()
 			a.log.Error("cannot look after the jobs of this node, retrying", "error", err)
 		}
-		return false, nil
-	})
+		pause := jobPoll
+		if len(known) == 0 {
+			pause = a.soonAfterStart(pause)
+		}
+		_ = wait.For(ctx, pause) // the loop looks at ctx
+	}
 }

@@ -44,7 +44,7 @@ func (a *Agent) register(ctx context.Context) error {
 	registered := false
 	said := make([]string, len(conns)) // last error of each coordinator since the node was registered
 	for next := 0; ; {
-		wait := registerRetry
+		wait := a.soonAfterStart(registerRetry)
 		ttl, err := a.registerOnce(ctx, conns[next])
 		switch {
 		case err == nil:
@@ -63,7 +63,9 @@ func (a *Agent) register(ctx context.Context) error {
 				a.notRegistered(a.cfg.Coordinators[next], err)
 				said[next] = text
 			}
-			next = (next + 1) % len(conns)
+			if next = (next + 1) % len(conns); wait < registerRetry {
+				conns[next].ResetConnectBackoff()
+			}
 		}
 		registered = err == nil
 		a.awaitNews(ctx, wait)
@@ -71,6 +73,15 @@ func (a *Agent) register(ctx context.Context) error {
 			return nil
 		}
 	}
+}
+
+// soonAfterStart shortens a pause between two looks while a mortal agent is young. Its job waits for it, and starts the
+// coordinator and the anchor at the same time.
+func (a *Agent) soonAfterStart(pause time.Duration) time.Duration {
+	if !a.cfg.Mortal {
+		return pause
+	}
+	return min(pause, max(time.Since(a.begun)/20, 10*time.Millisecond))
 }
 
 // notRegistered logs why a coordinator did not accept the registration. A coordinator that does not

@@ -10,13 +10,13 @@ import (
 )
 
 // checkStateDir refuses new guests while the state directory is away. Their files would end up below its mount point,
-// and make it look as if the other guests had none.
+// and make it look as if the other guests had none. It also renews a memory_dir that a logout has removed.
 func (a *Agent) checkStateDir() error {
 	if _, err := os.Stat(a.host.GuestsDir()); err != nil {
 		err = fault.Wrap(fault.Unavailable, err, "the state_dir of node %s", a.cfg.Name)
 		return fault.WithHint(err, "mount its file system; if it was removed, restart the agent")
 	}
-	return nil
+	return fault.Wrap(fault.Unavailable, a.memoryDirs.Renew(), "the memory_dir of node %s", a.cfg.Name)
 }
 
 // checkFirstStart keeps the agent from beginning a new journal below an empty mount point, which would call all guests

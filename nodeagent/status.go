@@ -36,7 +36,7 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 		Jobs: a.roster.Attempts(a.cfg.Jobs), JobMemoryBytes: a.cfg.Jobs.MemoryLimits(), Tier: a.tier.Status(),
 		JobCpus: a.cfg.Jobs.DeclaredCPUs(),
 	}
-	if !a.keeper.QEMU.HasXenSave { // a migration leaves the disks unreadable until the guest runs again
+	if !a.keeper.QEMU.CanXenSave() { // a migration leaves the disks unreadable until the guest runs again
 		info.Features = slices.DeleteFunc(info.Features, func(f string) bool { return f == api.FeatureFinal })
 	}
 	if plane, apart := a.wire.Plane.(*dataplane.Client); apart && plane.RunsOtherBuild() {

@@ -16,7 +16,7 @@
 //	qmp, nbd, guestagent   the protocols of QEMU's monitor, block server and guest agent
 //	uffd                   write-protects the memory of another process
 //	inject                 makes another process execute a system call
-//	yama                   says when the kernel forbids all access to other processes
+//	yama                   says when the kernel forbids access to other processes
 //	process                watches and kills a process
 //	tether                 makes children end with their parent
 //	descriptor             uses and copies open descriptors

@@ -110,7 +110,7 @@ func (b *Budget) copy(ctx context.Context, f *os.File, base, size int64, hidden 
 		return nil, fmt.Errorf("copy %d bytes of %s: %w", need, f.Name(), ErrOverBudget)
 	}
 	c := &Copy{budget: b, taken: need, size: size, data: data}
-	if c.mem, err = mapAnonymous((size + pageBytes - 1) &^ (pageBytes - 1)); err == nil {
+	if c.mem, err = mapAnonymous((size+pageBytes-1)&^(pageBytes-1), data); err == nil {
 		err = fill(c.mem, data)
 	}
 	if err != nil {

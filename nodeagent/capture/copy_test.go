@@ -135,7 +135,7 @@ func TestCopy_GivesUpWithItsContext(t *testing.T) {
 }
 
 func TestIsZero(t *testing.T) {
-	b, err := mapAnonymous(2 * pageBytes)
+	b, err := mapAnonymous(2*pageBytes, extent.Set{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,26 +1,47 @@
 package capture
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/imageio/extent"
 )
 
 // pageBytes is the size of the pages that are left out of a copy if they are zero.
 const pageBytes = 4096
 
-// mapAnonymous maps size bytes of zeros, which only take memory where they are written to.
-func mapAnonymous(size int64) ([]byte, error) {
+// mapAnonymous maps size bytes of zeros, which only take memory where they are written to. That will be in data.
+func mapAnonymous(size int64, data extent.Set) ([]byte, error) {
 	b, err := unix.Mmap(-1, 0, int(size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_NORESERVE)
 	if err != nil {
-		return nil, fmt.Errorf("reserve %d bytes for a memory copy: %w", size, err)
+		return nil, fmt.Errorf("reserve %d bytes for a memory copy: %w", size, mapFault(err))
 	}
-	// Huge pages make the first writes to the copy several times cheaper. A kernel without them
-	// returns an error, which does no harm.
-	_ = unix.Madvise(b, unix.MADV_HUGEPAGE)
+	// Huge pages make the first writes to the copy several times cheaper. Around scattered data, they would take up to
+	// 512 times its size. A kernel without them returns errors, which do no harm.
+	_ = unix.Madvise(b, unix.MADV_NOHUGEPAGE)
+	advised := 0
+	for e := range data.All() {
+		if e.Len >= slabBytes && advised < maxHugeParts {
+			_ = unix.Madvise(b[e.Off:e.End()], unix.MADV_HUGEPAGE)
+			advised++
+		}
+	}
 	return b, nil
+}
+
+// maxHugeParts bounds the parts of a copy that get huge pages. Each takes two of the 65,530 mappings of a process.
+const maxHugeParts = 256
+
+// mapFault is the error of a mapping. Without address space (RLIMIT_AS, or strict overcommit), a copy does not fit.
+func mapFault(err error) error {
+	if errors.Is(err, unix.ENOMEM) {
+		return fmt.Errorf("%w: %w", ErrOverBudget, err)
+	}
+	return err
 }
 
 // mapSlab maps a slab at the boundary of a huge page, or returns nil. Linux 6.1 does not align it by itself. The upper
@@ -54,7 +75,7 @@ func unmapSlab(bytes []byte) {
 func mapFile(f *os.File, size int64) ([]byte, error) {
 	b, err := unix.Mmap(int(f.Fd()), 0, int(size), unix.PROT_READ, unix.MAP_SHARED)
 	if err != nil {
-		return nil, fmt.Errorf("map %s: %w", f.Name(), err)
+		return nil, fmt.Errorf("map %s: %w", f.Name(), mapFault(err))
 	}
 	return b, nil
 }

@@ -167,7 +167,7 @@ func TestSnapshot_Hides(t *testing.T) {
 // returns the memory file of this process and the offset of the first page in it.
 func unreadable(t *testing.T) (memory *os.File, at int64) {
 	t.Helper()
-	mapped, err := mapAnonymous(16 * pageBytes)
+	mapped, err := mapAnonymous(16*pageBytes, extent.Set{})
 	if err != nil {
 		t.Fatal(err)
 	}

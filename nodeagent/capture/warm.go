@@ -67,10 +67,11 @@ func (b *Budget) reserve(f *os.File, base, size int64, hidden extent.Set) (_ *Wa
 		return nil, err
 	}
 	w := &Warm{budget: b, base: base, size: size}
-	if err := w.take(data.Subtract(hidden).Bytes(), f); err != nil {
+	data = data.Subtract(hidden)
+	if err := w.take(data.Bytes(), f); err != nil {
 		return nil, err
 	}
-	if w.mem, err = mapAnonymous(size); err == nil && base == 0 {
+	if w.mem, err = mapAnonymous(size, data); err == nil && base == 0 {
 		w.src, err = mapFile(f, size)
 	}
 	if err != nil {

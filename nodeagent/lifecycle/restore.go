@@ -50,15 +50,14 @@ func (b *builder) restore(ctx context.Context) error {
 			return fmt.Errorf("restore memory %s: %w", mem.Name, err)
 		}
 	}
-	tracked, err := b.track(ctx)
-	if err != nil {
+	if err := b.track(ctx); err != nil {
 		b.keeper.Host.Log.Info("the next checkpoint reads all memory of a restored guest", "cluster", g.Cluster, "guest", g.Spec.Name, "reason", err)
 	}
 	if err := b.readDevices(ctx); err != nil {
 		return err
 	}
 	var loaded vmm.Loaded
-	err = b.keeper.Lazy.UnlessDamaged(ctx, g, func(ctx context.Context) (err error) {
+	err := b.keeper.Lazy.UnlessDamaged(ctx, g, func(ctx context.Context) (err error) {
 		loaded, err = g.Machine.LoadDevices(ctx, b.devices)
 		return err
 	})
@@ -66,10 +65,7 @@ func (b *builder) restore(ctx context.Context) error {
 		return fmt.Errorf("load device state: %w", guest.MachineFault(err))
 	}
 	b.noteLacked(loaded)
-	if tracked {
-		err = b.trackDisks(ctx)
-	}
-	if err != nil {
+	if err := b.trackDisks(ctx); err != nil {
 		b.keeper.Host.Log.Info("the next checkpoint reads all disks of a restored guest", "cluster", g.Cluster, "guest", g.Spec.Name, "reason", err)
 	}
 	return b.injectRecorded(ctx)
@@ -92,17 +88,17 @@ func (b *builder) readDevices(ctx context.Context) (err error) {
 
 // track begins to track the writes to memory that has just been restored, if the guest's checkpoints are live. An
 // adopted guest is left alone until its owner asks for one.
-func (b *builder) track(ctx context.Context) (tracked bool, err error) {
+func (b *builder) track(ctx context.Context) (err error) {
 	if !b.image.GetCapturedLive() || b.guest.Spec.GetAdopt() != "" {
-		return false, nil
+		return nil
 	}
 	if _, err := b.keeper.Rounds.TrackRestored(ctx, b.guest); err != nil {
-		return false, err
+		return err
 	}
 	for _, mem := range b.guest.Machine.Memory() {
 		err = errors.Join(err, b.setOrigin(ctx, storage.Find(b.image, storage.KindMemory, mem.Name)))
 	}
-	return true, err
+	return err
 }
 
 // trackDisks is track for the disks that were captured live.
@@ -225,7 +221,8 @@ func (b *builder) restoreMemory(ctx context.Context, obj *api.ImageObject, mem v
 	if err := unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, mem.Offset, int64(mem.Size)); err != nil {
 		return fmt.Errorf("clear memory file: %w", err)
 	}
-	if b.guest.Spec.Job != nil || b.guest.Spec.Pin { // on hugetlbfs, only QEMU's mapping is bound to a NUMA node
+	// On hugetlbfs, only QEMU's mapping is bound to a NUMA node.
+	if (b.guest.Spec.Job != nil || b.guest.Spec.Pin) && b.keeper.QEMU.Untraceable == "" {
 		dst, err := throughProcess(b.guest.Machine.PID(), f, mem)
 		if err != nil {
 			return err

@@ -51,6 +51,8 @@ func (k *Keeper) lazyObstacle(spec *api.GuestSpec) error {
 	switch {
 	case spec.Adopt != "":
 		return errors.New("it is adopted")
+	case k.QEMU.Untraceable != "":
+		return errors.New(k.QEMU.Untraceable)
 	case k.AnonymousRAM:
 		return uffd.ProbeAnonymous()
 	case k.HugePageBytes() > 2<<20:

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
 
 	"fermata/imageio/manifest"
@@ -121,7 +123,11 @@ func (s *session) reserveScratch() (err error) {
 func (s *session) copier(g *guestCut, in step, f capture.File) *volume {
 	v := &volume{way: pages.Copied, step: in, instant: capture.Nothing{}}
 	copier := s.node.Budget.Copier(f, func(ctx context.Context, o capture.Object) error {
-		s.node.Host.Log.Warn("capture budget is used up; the guest stays paused while this object is stored",
+		level := hclog.Info
+		if os.Geteuid() == 0 { // a user's agent has little memory on purpose, and has said at its start what it lacks
+			level = hclog.Warn
+		}
+		s.node.Host.Log.Log(level, "capture budget is used up; the guest stays paused while this object is stored",
 			"cluster", s.cluster.Name, "epoch", s.epoch, "object", o.Name)
 		return s.store(ctx, g, v, o, repository.PutOptions{})
 	})

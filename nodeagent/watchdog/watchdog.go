@@ -31,6 +31,7 @@ import (
 	"fermata/nodeagent/internal/helperproc"
 	"fermata/vmm/descriptor"
 	"fermata/vmm/uffd"
+	"fermata/vmm/yama"
 )
 
 const (
@@ -141,6 +142,7 @@ func (w *Watchdog) start() error {
 		return errors.Join(fmt.Errorf("start watchdog: %w", err), pipe.Close())
 	}
 	w.proc, w.pipe = cmd, pipe
+	_ = yama.Admit(cmd.Process.Pid) // it takes our descriptors; this fails only if it has ended
 	current := slices.Collect(maps.Values(w.watch))
 	for socket, h := range w.held {
 		current = append(current, h.request(socket))

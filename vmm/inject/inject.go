@@ -150,7 +150,7 @@ func forbidden(pid int) error {
 			return fmt.Errorf("%w: it is already traced by process %s; end that process (a debugger or strace)", ErrForbidden, tracer)
 		}
 	}
-	if err := yama.Check(); err != nil {
+	if err := yama.Obstacle(); err != nil {
 		return fmt.Errorf("%w: %w", ErrForbidden, err)
 	}
 	return fmt.Errorf("%w: run as root or with CAP_SYS_PTRACE", ErrForbidden)

@@ -12,6 +12,7 @@ import (
 	"fermata/vmm/qemu/probe"
 	"fermata/vmm/qemu/ramblock"
 	"fermata/vmm/uffd"
+	"fermata/vmm/yama"
 )
 
 // MemoryKind is an operator's choice of the memory that launched guests get. Checkpoints do not depend on it.
@@ -48,7 +49,7 @@ func (k MemoryKind) Anonymous(info probe.Info, memoryDir string) bool {
 
 // ExpectAnonymous is Anonymous for a caller that has not probed QEMU. It assumes one with the standard features.
 func (k MemoryKind) ExpectAnonymous(memoryDir string) bool {
-	return k.Anonymous(probe.Info{HasXenSave: true}, memoryDir)
+	return k.Anonymous(probe.Info{HasXenSave: yama.Obstacle() == nil}, memoryDir)
 }
 
 // AnonymousIsHuge reports whether QEMU's anonymous memory gets transparent huge pages, for which it asks
@@ -67,7 +68,7 @@ func (k MemoryKind) anonymous(
 	if HugePageBytes(memoryDir) > 0 || HugePageBytes(filepath.Dir(memoryDir)) > 0 { // it may not exist yet
 		return false // the host has set its memory aside as huge pages
 	}
-	return info.HasXenSave && (k == MemoryHuge && hugePays() || probeShared() != nil) && probeAnonymous() == nil
+	return info.CanXenSave() && (k == MemoryHuge && hugePays() || probeShared() != nil) && probeAnonymous() == nil
 }
 
 // anonymousVersion is the version of the State of a machine with anonymous RAM, or with several RAM files. An agent

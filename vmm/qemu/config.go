@@ -57,7 +57,7 @@ const (
 type SaveMethod string
 
 const (
-	// SaveAuto uses SaveXen if QEMU supports it, and otherwise SaveMigrate.
+	// SaveAuto uses SaveXen if QEMU supports it and may be traced, and otherwise SaveMigrate.
 	SaveAuto SaveMethod = ""
 	// SaveXen uses the command xen-save-devices-state. It takes about 2 ms and
 	// leaves block devices active. It does not need Xen.

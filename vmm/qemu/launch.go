@@ -87,6 +87,9 @@ func launch(ctx context.Context, cfg Config) (_ *Machine, err error) {
 	if err := state.takeBackRAM(); err != nil {
 		return nil, err
 	}
+	if info.Untraceable != "" && !cfg.AnonymousRAM {
+		return m, m.cards.keep(cfg.NICs)
+	}
 	if !cfg.AnonymousRAM {
 		return m, nil
 	}
@@ -115,7 +118,7 @@ func (c *Config) prepare(ctx context.Context) (probe.Info, error) {
 	}
 	if c.Save == SaveAuto {
 		c.Save = SaveMigrate
-		if info.HasXenSave {
+		if info.CanXenSave() {
 			c.Save = SaveXen
 		}
 	}

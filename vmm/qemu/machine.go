@@ -55,6 +55,7 @@ type Machine struct {
 	monitor *monitor.Monitor // immutable
 	devices devstate.Machine // immutable
 	disks   *disk.Disks      // immutable
+	cards   keptCards        // empty unless QEMU's own descriptors are out of reach
 
 	// turn, with weight 1, lets only one of Stop, Continue, SaveDevices and LoadDevices run at
 	// a time: after a Continue during a save, RAM and devices would be of different instants.
@@ -228,6 +229,7 @@ func (m *Machine) Kill(ctx context.Context) error {
 		return fmt.Errorf("kill guest %s: %w", m.Name(), err)
 	}
 	m.monitor.Resets().End()
+	m.cards.close()
 	if err := errors.Join(m.monitor.Close(), m.owner.remove()); err != nil {
 		return fmt.Errorf("clean up after guest %s: %w", m.Name(), err)
 	}
@@ -246,6 +248,7 @@ func (m *Machine) Detach() error {
 	err := m.monitor.Detach()
 	m.closeSaver(ctx)
 	m.disks.Close()
+	m.cards.close()
 	return errors.Join(err, m.proc.Release())
 }
 
@@ -311,11 +314,11 @@ func (m *Machine) NICFiles(nic string) (keep, guest *os.File, err error) {
 		if n.Name != nic {
 			continue
 		}
-		keep, err = m.proc.TakeFile(keepFD(i), nic+" keep")
+		keep, err = m.cardFile(keepFD(i), nic+" keep")
 		if err != nil {
 			return nil, nil, fmt.Errorf("take the sockets of network card %s: %w", nic, err)
 		}
-		guest, err = m.proc.TakeFile(guestFD(i), nic+" guest")
+		guest, err = m.cardFile(guestFD(i), nic+" guest")
 		if err == nil {
 			err = errors.Join(datagramSocket(keep), datagramSocket(guest))
 		}

@@ -58,7 +58,7 @@ func (f RAMFile) isAt(path string) bool {
 // reach implements owner. If somebody has removed a RAM file, it finds the file among QEMU's descriptors.
 func (o launched) reach(memory []vmm.Memory) []vmm.Memory {
 	for _, f := range o.ramFiles() {
-		if f.isAt(f.Path) {
+		if f.isAt(f.Path) && !plantedAt(f.Path) {
 			continue
 		}
 		held, ok := o.heldRAM(f)
@@ -69,6 +69,13 @@ func (o launched) reach(memory []vmm.Memory) []vmm.Memory {
 		}
 	}
 	return memory
+}
+
+// plantedAt reports whether an ordinary user finds the file of another at path. Anybody may take a name in /dev/shm
+// once it is free.
+func plantedAt(path string) bool {
+	var st unix.Stat_t
+	return os.Geteuid() != 0 && unix.Stat(path, &st) == nil && int(st.Uid) != os.Geteuid()
 }
 
 // heldRAM returns the path of a descriptor with which QEMU holds a removed RAM file (proc_pid_fd(5)).

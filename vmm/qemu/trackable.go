@@ -11,6 +11,7 @@ import (
 	"fermata/vmm/qemu/ramblock"
 	"fermata/vmm/qmp"
 	"fermata/vmm/uffd"
+	"fermata/vmm/yama"
 )
 
 // oldestTracked is the oldest QEMU version with which dirty tracking has been tested.
@@ -29,6 +30,7 @@ func (m *Machine) Trackable(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("%w: %w", vmm.ErrUntrackable, err))
 		}
 	}
+	refuse(yama.Try(m.PID()))
 	memory := m.Memory()
 	if slices.ContainsFunc(memory, vmm.Memory.OfProcess) {
 		refuse(uffd.ProbeAnonymous())

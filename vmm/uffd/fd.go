@@ -27,6 +27,7 @@ import (
 
 	"fermata/vmm/descriptor"
 	"fermata/vmm/inject"
+	"fermata/vmm/yama"
 )
 
 // Errors, always wrapped.
@@ -38,6 +39,9 @@ var (
 	// ErrClosed: the FD was closed.
 	ErrClosed = errors.New("userfaultfd is closed")
 )
+
+// Device gives a userfaultfd to whoever may open it (Linux 6.1).
+const Device = "/dev/userfaultfd"
 
 // Range is a range of addresses in the protected process. It consists of whole pages.
 type Range struct{ Addr, Len uint64 }
@@ -114,7 +118,7 @@ func take(ctx context.Context, p Process, keep bool) (*FD, error) {
 // determines who may use it (fs/userfaultfd.c). So we open it, and the process uses our
 // descriptor.
 func takeByDevice(ctx context.Context, p Process, process int, keep bool) (file int, err error) {
-	device, err := os.OpenFile("/dev/userfaultfd", os.O_RDWR, 0)
+	device, err := os.OpenFile(Device, os.O_RDWR, 0)
 	if err != nil {
 		return -1, errors.Join(unix.EPERM, err)
 	}
@@ -138,6 +142,10 @@ func takeFrom(ctx context.Context, pid, process int, keep bool, call uintptr, ar
 		if file, err = unix.PidfdGetfd(process, int(theirs), 0); err != nil {
 			err = os.NewSyscallError("pidfd_getfd", err)
 		}
+		if keep && err == nil && yama.NeedsAdmission() { // so that our other children can borrow the descriptor
+			_, err = t.Syscall(unix.SYS_PRCTL, unix.PR_SET_PTRACER, uintptr(os.Getpid()))
+			err = os.NewSyscallError("prctl", err)
+		}
 		if keep && err == nil {
 			return nil
 		}
@@ -160,6 +168,12 @@ func orClose(file int, err error) (int, error) {
 // New returns an FD for this process's own memory, for tests and probes.
 func New() (*FD, error) {
 	file, _, errno := unix.Syscall(unix.SYS_USERFAULTFD, unix.O_CLOEXEC|unix.O_NONBLOCK, 0, 0)
+	if errno == unix.EPERM {
+		if device, err := os.OpenFile(Device, os.O_RDWR, 0); err == nil {
+			file, _, errno = unix.Syscall(unix.SYS_IOCTL, device.Fd(), ioctlNew, unix.O_CLOEXEC|unix.O_NONBLOCK)
+			_ = device.Close() // nothing was written
+		}
+	}
 	if errno != 0 {
 		return nil, os.NewSyscallError("userfaultfd", errno)
 	}

@@ -9,6 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// ErrNotPermitted is the error of a probe by an ordinary user who may not create a userfaultfd.
+var ErrNotPermitted = errors.New("you may not use userfaultfd on this machine: " +
+	"fermata doctor says what to ask the administrator for")
+
 // Probe returns nil if we can write-protect memory of other processes on this host, be it shared or
 // anonymous. Otherwise the error gives the reason and a remedy.
 //
@@ -41,6 +45,8 @@ func try(sharing int, protect func(*FD, Range) error, kind, remedy string) (err 
 	switch {
 	case errors.Is(err, unix.ENOSYS):
 		return errors.New("this kernel has no userfaultfd: use one built with CONFIG_USERFAULTFD")
+	case errors.Is(err, unix.EPERM) && os.Geteuid() != 0:
+		return ErrNotPermitted
 	case errors.Is(err, unix.EPERM):
 		return errors.New("userfaultfd is not permitted, or not for faults in the kernel:" +
 			" run as root, set vm.unprivileged_userfaultfd to 1, or (in a container) allow userfaultfd in its seccomp profile")
@@ -79,7 +85,7 @@ func ProbeUnprivileged() error {
 	if value, err := os.ReadFile("/proc/sys/vm/unprivileged_userfaultfd"); err == nil && strings.TrimSpace(string(value)) == "1" {
 		return nil
 	}
-	if _, err := os.Stat("/dev/userfaultfd"); err != nil {
+	if _, err := os.Stat(Device); err != nil {
 		return fmt.Errorf("a process without privileges may not create a userfaultfd that handles faults in the kernel:"+
 			" set vm.unprivileged_userfaultfd to 1, or use Linux 6.1 with /dev/userfaultfd: %w", err)
 	}

@@ -1,5 +1,11 @@
-// Package yama finds out whether the security module Yama forbids all tracing
-// (Documentation/admin-guide/LSM/Yama.rst). That also forbids /proc/PID/mem and pidfd_getfd(2), even to root.
+// Package yama finds out whether the security module Yama forbids tracing (Documentation/admin-guide/LSM/Yama.rst).
+// That also forbids /proc/PID/mem, process_vm_readv(2) and pidfd_getfd(2), but not the other files of /proc/PID.
+//
+//	scope  a process without CAP_SYS_PTRACE may trace   one with it may trace
+//	0      all of its user                              all
+//	1      its descendants, and those that admit it     all
+//	2      none                                         all
+//	3      none                                         none
 package yama
 
 import (
@@ -20,18 +26,30 @@ var ErrNoTracing = errors.New("kernel.yama.ptrace_scope is 3, so nobody may read
 func Check() error { return check(scopeFile) }
 
 func check(file string) error {
-	if scope, err := os.ReadFile(file); err == nil && strings.TrimSpace(string(scope)) == "3" {
+	if scopeIn(file) == "3" {
 		return ErrNoTracing
 	}
 	return nil
+}
+
+// scopeIn returns "" on a kernel without Yama.
+func scopeIn(file string) string {
+	scope, _ := os.ReadFile(file)
+	return strings.TrimSpace(string(scope))
 }
 
 // Explain adds the cause to the error of an access to another process, if Yama has refused it. err may be nil.
 func Explain(err error) error { return explain(err, scopeFile) }
 
 func explain(err error, file string) error {
-	if errors.Is(err, fs.ErrPermission) && check(file) != nil {
-		return fmt.Errorf("%w: %w", err, ErrNoTracing)
+	if !errors.Is(err, fs.ErrPermission) {
+		return err
+	}
+	if cause := obstacle(file); cause != nil {
+		return fmt.Errorf("%w: %w", err, cause)
+	}
+	if onlyDescendants(file) {
+		return fmt.Errorf("%w: %w", err, errNoDescendant)
 	}
 	return err
 }

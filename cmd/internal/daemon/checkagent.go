@@ -62,8 +62,8 @@ func CheckAgent(ctx context.Context, path string) []doctor.Check {
 	c.qemuUser(f)
 	c.bridges(f.Bridges)
 	c.natAllow(f.NATAllow)
-	if err := yama.Check(); err != nil {
-		c.add("ptrace", "", err)
+	if err := yama.Obstacle(); err != nil {
+		c.add("ptrace", "", warning{fmt.Errorf("guests stay paused while their memory and disks are copied: %w", err)})
 	}
 	return c
 }
@@ -250,7 +250,7 @@ func (c *checks) qemuUser(f config.Agent) {
 	case err != nil:
 		c.add("qemu-user", "", err)
 	case os.Geteuid() != 0:
-		c.add("qemu-user", "", warning{problem("run the agent as root", "QEMU would run as user %d", os.Geteuid())})
+		c.add("qemu-user", fmt.Sprintf("user %d, like the agent", os.Geteuid()))
 	case jail.UID == 0 && f.QEMUUser == "":
 		c.add("qemu-user", "", warning{problem("map the IDs of fermata-qemu, or else of nobody, into it",
 			"QEMU runs as root, because this user namespace has no user for it")})

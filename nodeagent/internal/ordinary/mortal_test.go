@@ -13,11 +13,12 @@ import (
 	"fermata/protocol/injection"
 )
 
+// The other tests end a user's agent with SIGKILL, also while it has a filler.
 func TestMortalAgent_LeavesNoProcess(t *testing.T) {
 	for _, c := range []struct {
 		user int // root's gateway and QEMU change their user
 		how  syscall.Signal
-	}{{user, syscall.SIGKILL}, {0, syscall.SIGKILL}, {user, syscall.SIGTERM}} {
+	}{{0, syscall.SIGKILL}, {user, syscall.SIGTERM}} {
 		t.Run(fmt.Sprint(c.user, " ", c.how), func(t *testing.T) {
 			r := newRig(t, site{User: c.user})
 			hosts := []*api.GatewayHost{{Guest: "g", Mac: r.guest.Nics[0].Mac, Address: "10.77.0.10"}}

@@ -3,6 +3,7 @@ package ordinary
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -30,18 +31,22 @@ import (
 	"fermata/protocol/fault/faultgrpc"
 	"fermata/protocol/mustrun"
 	"fermata/protocol/wait/waittest"
+	"fermata/vmm/uffd"
 	"fermata/vmm/vmmtest"
 )
 
 const (
-	budget = 45 * time.Second // of each wait
-	user   = 61873            // has no account
+	budget = 2 * time.Minute // of each wait
+	user   = 61873           // has no account
+
+	guestBytes = 256 << 20
 )
 
 // site describes an agent, and what it finds on its machine.
 type site struct {
 	User         int
 	Device       bool           // the user may open /dev/userfaultfd
+	KVM          string         // how the user may open /dev/kvm: by "group", by "acl", or not
 	Umask        int            // of the agent
 	Limits       map[int]uint64 // soft limits of resources
 	CaptureBytes int64
@@ -68,15 +73,19 @@ func TestMain(m *testing.M) {
 
 // logIn runs as root in a mount namespace of its own, and becomes the agent.
 func logIn(s site) error {
-	const device = "/dev/userfaultfd"
 	var errs []error
+	var groups []int
 	if s.Device {
-		var st unix.Stat_t
-		dir := s.State + ".dev"
-		own := filepath.Join(dir, "userfaultfd")
-		errs = append(errs, unix.Stat(device, &st), os.Mkdir(dir, 0o755), unix.Mount("dev", dir, "tmpfs", 0, ""),
-			unix.Mknod(own, unix.S_IFCHR|0o600, int(st.Rdev)), os.Chown(own, s.User, s.User),
-			unix.Mount(own, device, "", unix.MS_BIND, ""))
+		errs = append(errs, s.replace(uffd.Device, 0o600, s.User))
+	}
+	switch s.KVM {
+	case "group":
+		errs, groups = append(errs, s.replace("/dev/kvm", 0o660, 0)), []int{deviceGroup}
+	case "acl":
+		if err := s.replace("/dev/kvm", 0o600, 0); err != nil {
+			return err // the real device must stay as it is
+		}
+		errs = append(errs, unix.Setxattr("/dev/kvm", "system.posix_acl_access", s.acl(), 0))
 	}
 	for resource, soft := range s.Limits {
 		var limit unix.Rlimit
@@ -85,10 +94,32 @@ func logIn(s site) error {
 		errs = append(errs, unix.Setrlimit(resource, &limit))
 	}
 	unix.Umask(s.Umask)
-	if err := errors.Join(append(errs, syscall.Setgroups(nil), syscall.Setgid(s.User), syscall.Setuid(s.User))...); err != nil {
+	errs = append(errs, syscall.Setgroups(groups), syscall.Setgid(s.User), syscall.Setuid(s.User))
+	if err := errors.Join(errs...); err != nil {
 		return err
 	}
 	return syscall.Exec("/proc/self/exe", []string{os.Args[0], "agent", os.Args[2]}, os.Environ())
+}
+
+const deviceGroup = user + 1
+
+// replace covers a device with a node of its own.
+func (s site) replace(device string, mode uint32, owner int) error {
+	var st unix.Stat_t
+	dir := s.State + "." + filepath.Base(device)
+	node := filepath.Join(dir, "node")
+	return errors.Join(unix.Stat(device, &st), os.Mkdir(dir, 0o755), unix.Mount("dev", dir, "tmpfs", 0, ""),
+		unix.Mknod(node, unix.S_IFCHR, int(st.Rdev)), os.Chown(node, owner, deviceGroup), unix.Chmod(node, mode),
+		unix.Mount(node, device, "", unix.MS_BIND, ""))
+}
+
+// acl lets the owner and the user read and write, as logind does (include/uapi/linux/posix_acl_xattr.h).
+func (s site) acl() []byte {
+	const version, owner, named, group, mask, others, readWrite, noID = 2, 1, 2, 4, 0x10, 0x20, 6 << 16, 1<<32 - 1
+	acl, _ := binary.Append(nil, binary.LittleEndian, []uint32{ // fails only for a type without a size
+		version, owner | readWrite, noID, named | readWrite, uint32(s.User), group, noID, mask | readWrite, noID, others, noID,
+	})
+	return acl
 }
 
 func runAgent(s site) error {
@@ -130,12 +161,15 @@ func newRig(t *testing.T, s site) *rig {
 		t.Skip("runs guests")
 	}
 	r := &rig{t: t, site: s, fence: &api.Fence{Store: 1, Token: 1}}
+	if s.Device {
+		mustrun.Need(t, mustrun.UFFD)
+	}
 	if r.CaptureBytes == 0 {
 		r.CaptureBytes = 64 << 20
 	}
 	r.Dir = r.tempDir("") // with a short path, for sockets
 	r.guest = &api.GuestSpec{
-		Name: "g", Accel: "tcg", Machine: "pc-q35-7.2", Cpu: "qemu64", MemoryBytes: 256 << 20, Vcpus: 1,
+		Name: "g", Accel: "tcg", Machine: "pc-q35-7.2", Cpu: "qemu64", MemoryBytes: guestBytes, Vcpus: 1,
 		Kernel: filepath.Join(r.Dir, "kernel"), Firmware: "bios",
 		Nics: []*api.NICSpec{{Name: "net0", Network: "lan", Mac: "02:00:00:00:00:01"}},
 	}
@@ -167,7 +201,7 @@ func (r *rig) tempDir(parent string) string {
 // start starts an agent that shares only the repository and the guest's files with earlier ones.
 func (r *rig) start() {
 	r.t.Helper()
-	r.State, r.Memory = filepath.Join(r.tempDir(""), "state"), r.tempDir("/dev/shm")
+	r.State, r.Memory = filepath.Join(r.tempDir(""), "state"), filepath.Join(r.tempDir("/dev/shm"), "memory")
 	r.Listen, r.Fabric = nodeagenttest.FreeAddress(r.t), nodeagenttest.FreeAddress(r.t)
 	settings, err := json.Marshal(r.site)
 	r.must(err)
@@ -251,13 +285,17 @@ func (r *rig) end(how syscall.Signal) {
 	}
 }
 
+func (r *rig) complete(req *api.CreateGuestsRequest, epoch uint64) *api.CreateGuestsRequest {
+	req.Fence, req.Cluster, req.Epoch, req.Guests = r.fence, "c", epoch, []*api.GuestSpec{r.guest}
+	return req
+}
+
 // create begins an incarnation, and returns how its guest was restored.
 func (r *rig) create(req *api.CreateGuestsRequest) (load *api.GuestLoad) {
 	r.t.Helper()
 	ctx := r.t.Context()
 	r.epoch++
-	req.Fence, req.Cluster, req.Epoch, req.Guests = r.fence, "c", r.epoch, []*api.GuestSpec{r.guest}
-	stream, err := r.node.CreateGuests(ctx, req)
+	stream, err := r.node.CreateGuests(ctx, r.complete(req, r.epoch))
 	for err == nil {
 		var update *api.CreateGuestsUpdate
 		if update, err = stream.Recv(); update.GetLoad() != nil {

@@ -20,6 +20,7 @@ import (
 	"fermata/vmm/qemu/internal/outage"
 	"fermata/vmm/qemu/monitor"
 	"fermata/vmm/qmp"
+	"fermata/vmm/yama"
 )
 
 // DefaultBinary is the binary that we look up in PATH if none is given.
@@ -41,6 +42,9 @@ type Info struct {
 	HasSandbox   bool              // supports -sandbox, which requires a build with seccomp
 	MarksOutages bool              // can tell the errors of a base image from the other errors of a disk
 	TCG          Processor         // what guests can have under TCG; empty if the binary lacks it
+
+	// Untraceable says why this process may not read the memory of a QEMU that it has started. Mostly it is empty.
+	Untraceable string
 
 	file   binaryFile
 	trials *trials
@@ -81,16 +85,22 @@ func Binary(ctx context.Context, name string, known *Info) (Info, error) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	// A binary whose name ends in kvm would prefer KVM.
-	mon, end, err := start(ctx, path, "-machine", "none,accel=tcg:kvm")
+	mon, pid, end, err := startProcess(ctx, path, "-machine", "none,accel=tcg:kvm")
 	if err != nil {
 		return Info{}, fmt.Errorf("probe %s: %w", path, err)
 	}
 	info.Version = mon.Greeting().Version
+	if err := yama.Try(pid); err != nil {
+		info.Untraceable = err.Error()
+	}
 	if err := end(info.ask(ctx, mon)); err != nil {
 		return Info{}, fmt.Errorf("probe %s: %w", path, err)
 	}
 	return info, nil
 }
+
+// CanXenSave reports whether devices can be saved with xen-save-devices-state, which leaves the ROMs in QEMU's memory.
+func (i Info) CanXenSave() bool { return i.HasXenSave && i.Untraceable == "" }
 
 // withUs returns attributes that make the kernel kill a process when the thread that has
 // started it ends (PR_SET_PDEATHSIG, prctl(2)), for example because the agent was killed. The
@@ -103,9 +113,17 @@ func withUs() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: sysc
 //
 // Preconditions: the caller is locked to its thread until end.
 func start(ctx context.Context, path string, machine ...string) (mon *qmp.Client, end func(error) error, err error) {
+	mon, _, end, err = startProcess(ctx, path, machine...)
+	return mon, end, err
+}
+
+// startProcess is start for a caller that needs the process ID.
+func startProcess(
+	ctx context.Context, path string, machine ...string,
+) (mon *qmp.Client, pid int, end func(error) error, err error) {
 	ours, theirs, err := streamPair()
 	if err != nil {
-		return nil, nil, err
+		return nil, 0, nil, err
 	}
 	defer theirs.Close()
 	var said bytes.Buffer
@@ -115,16 +133,16 @@ func start(ctx context.Context, path string, machine ...string) (mon *qmp.Client
 	cmd.SysProcAttr = withUs()
 	cmd.Stderr = &said
 	if err := cmd.Start(); err != nil {
-		return nil, nil, errors.Join(err, ours.Close())
+		return nil, 0, nil, errors.Join(err, ours.Close())
 	}
 	theirs.Close() // so that the connection breaks when the process ends
 	mon, err = qmp.New(ctx, ours)
 	if err != nil {
 		cmd.Process.Kill()
 		cmd.Wait()
-		return nil, nil, explain(ctx, err, said.Bytes())
+		return nil, 0, nil, explain(ctx, err, said.Bytes())
 	}
-	return mon, func(err error) error {
+	return mon, cmd.Process.Pid, func(err error) error {
 		mon.Close()
 		cmd.Process.Kill()
 		cmd.Wait()
