@@ -43,6 +43,19 @@ func Check(
 		errors.Join(cache.Check(shared, cache.Trust(s.HasCacheOfLab())), checkAllowed(shared, allowed))
 }
 
+// CheckParts is Check for a user who has a cache of their own.
+func CheckParts(ctx context.Context, configDir string, getenv func(string) string) (found string, _ error) {
+	s, err := site.Read(configDir, "", getenv)
+	if err != nil {
+		return "", err
+	}
+	release, err := checkKernel(s)
+	if err == nil {
+		_, err = s.Programs(ctx)
+	}
+	return "kernel " + text.Shown(release), err
+}
+
 func checkKernel(s site.Site) (release string, _ error) {
 	k, err := s.OpenKernel()
 	if err != nil {
@@ -53,7 +66,7 @@ func checkKernel(s site.Site) (release string, _ error) {
 			return "", s.OtherKernel(err)
 		}
 	}
-	if info, err := os.Stat(k.Path); err == nil && info.Mode()&0o004 == 0 {
+	if info, err := os.Stat(k.Path); err == nil && info.Mode()&0o004 == 0 && os.Geteuid() == 0 {
 		return "", s.OtherKernel(fmt.Errorf("the users of jobs cannot read %s", text.Shown(k.Path)))
 	}
 	return k.Release, nil

@@ -35,7 +35,7 @@ func (m machine) certificates() finding {
 	}
 	switch {
 	case len(said) > 0:
-		return finding{status, fmt.Sprintf("%d of %d need attention", len(said), len(m.Certificates)), strings.Join(said, "\n  ")}
+		return finding{status: status, text: fmt.Sprintf("%d of %d need attention", len(said), len(m.Certificates)), remedy: strings.Join(said, "\n  ")}
 	case len(m.Certificates) == 0:
 		return ok("none on this machine")
 	default:

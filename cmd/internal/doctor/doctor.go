@@ -39,6 +39,8 @@ type Check struct {
 	Required bool   `json:"required"` // no node agent can run here if the check fails
 	Found    string `json:"found"`
 	Remedy   string `json:"remedy"` // how to fix the problem, or set up what is missing; may be empty
+
+	request string // see Rights.Requests; may be empty
 }
 
 // Report is the output of "doctor".
@@ -46,6 +48,7 @@ type Report struct {
 	Host   string  `json:"host"`
 	OK     bool    `json:"ok"` // no required check has failed
 	Checks []Check `json:"checks"`
+	User   *Rights `json:"user,omitempty"` // nil for root
 }
 
 // NewReport returns the report of these checks on this machine.
@@ -90,6 +93,9 @@ func (r Report) WriteTable(w io.Writer) error {
 		}
 		separate = ""
 	}
+	if r.User != nil {
+		return r.User.write(w)
+	}
 	return nil
 }
 
@@ -108,6 +114,8 @@ type Config struct {
 
 	// Agent is the configuration of this node's agent, or the zero value.
 	Agent config.Agent
+	// User selects the checks for an ordinary user. Agent must then have the directories of that user's agents.
+	User bool
 	// Program is the fermata binary that runs the daemons of the trial. If it is empty, no guest is tried.
 	Program string
 }
@@ -117,7 +125,11 @@ func Run(ctx context.Context, cfg Config) (Report, error) {
 	cfg.QEMU = cmp.Or(cfg.QEMU, string(cfg.Agent.QEMU))
 	m := machine{Config: cfg}
 	var checks []Check
-	for _, check := range m.checks() {
+	all := m.checks()
+	if cfg.User {
+		all = m.ofUser(all)
+	}
+	for _, check := range all {
 		if err := ctx.Err(); err != nil {
 			return Report{}, fmt.Errorf("check %s: %w", check.name, context.Cause(ctx))
 		}
@@ -149,10 +161,12 @@ type finding struct {
 	status Status
 	text   string
 	remedy string
+
+	request string // see Rights.Requests
 }
 
 func (f finding) check(name string, required bool) Check {
-	return Check{Name: name, Required: required, Status: f.status, Found: f.text, Remedy: f.remedy}
+	return Check{Name: name, Required: required, Status: f.status, Found: f.text, Remedy: f.remedy, request: f.request}
 }
 
 func ok(format string, args ...any) finding {
@@ -160,20 +174,21 @@ func ok(format string, args ...any) finding {
 }
 
 func warn(remedy, format string, args ...any) finding {
-	return finding{Warn, fmt.Sprintf(format, args...), remedy}
+	return finding{status: Warn, text: fmt.Sprintf(format, args...), remedy: remedy}
 }
 
 func fail(remedy, format string, args ...any) finding {
-	return finding{Fail, fmt.Sprintf(format, args...), remedy}
+	return finding{status: Fail, text: fmt.Sprintf(format, args...), remedy: remedy}
+}
+
+func quick(f func() finding) func(context.Context) finding {
+	return func(context.Context) finding { return f() }
 }
 
 func (m machine) checks() []check {
-	quick := func(f func() finding) func(context.Context) finding {
-		return func(context.Context) finding { return f() }
-	}
 	return []check{
 		{"kernel", false, quick(m.kernel)},
-		{"privileges", true, quick(privileges)},
+		{"privileges", true, quick(func() finding { return ok("root") })},
 		{"qemu", true, m.qemu},
 		{"kvm", false, m.kvm},
 		{"userfaultfd", false, quick(m.userfaultfd)},

@@ -44,7 +44,7 @@ func TestChecks_ReadTheMachine(t *testing.T) {
 		{"no proc", nil, machine.kernel, Fail, "unknown"},
 		{"no yama", nil, machine.ptrace, OK, "not restricted"},
 		{"yama off", map[string]string{"/proc/sys/kernel/yama/ptrace_scope": "0"}, machine.ptrace, OK, "0"},
-		{"yama 3", map[string]string{"/proc/sys/kernel/yama/ptrace_scope": "3"}, machine.ptrace, Fail, "3"},
+		{"yama 3", map[string]string{"/proc/sys/kernel/yama/ptrace_scope": "3"}, machine.ptrace, Warn, "3"},
 		{"no swap", map[string]string{"/proc/swaps": swapHead}, machine.swap, OK, "none"},
 		{"swap", map[string]string{"/proc/swaps": swapHead + "/dev/sda2 partition 1 0 -2\n/f file 1 0 -3\n"}, machine.swap, Warn, "2 swap areas"},
 		{"no huge pages", map[string]string{"/proc/meminfo": "HugePages_Total: 0\n"}, machine.hugePages, OK, "none reserved"},
@@ -123,7 +123,7 @@ func TestRun_MissingQEMUFails(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.OK || r.Failed()[0] != "qemu" && r.Failed()[0] != "privileges" {
+	if r.OK || r.Failed()[0] != "qemu" {
 		t.Errorf("failed %q, want qemu among them", r.Failed())
 	}
 }

@@ -18,13 +18,6 @@ func (m machine) kernel() finding {
 	return ok("%s", release)
 }
 
-func privileges() finding {
-	if os.Geteuid() == 0 {
-		return ok("root")
-	}
-	return fail("run the node agent as root: it traces QEMU, creates network namespaces and reads guests' memory", "user %d", os.Geteuid())
-}
-
 func (m machine) userfaultfd() finding {
 	switch shared, anonymous := uffd.ProbeShared(), uffd.ProbeAnonymous(); {
 	case shared == nil && anonymous == nil:
@@ -51,15 +44,14 @@ func (m machine) ptrace() finding {
 	case "0":
 		return ok("yama scope 0")
 	case "1", "2":
-		if os.Geteuid() == 0 {
-			return ok("yama scope %s, which does not restrict root", scope)
-		}
-		return fail("run as root, or set kernel.yama.ptrace_scope=0", "yama scope %s", scope)
+		return ok("yama scope %s, which does not restrict root", scope)
 	default:
-		return fail("set kernel.yama.ptrace_scope to 0 or 1 and reboot: a scope of 3 cannot be lowered",
-			"yama scope %s keeps even root from reading QEMU's memory, so no checkpoint works", scope)
+		return warn("set kernel.yama.ptrace_scope to 0 or 1 and reboot: a scope of 3 cannot be lowered",
+			"yama scope %s, "+untraced, scope)
 	}
 }
+
+const untraced = "so guests stay paused while their memory and disks are copied"
 
 // pidfdGetfd tests the system call pidfd_getfd by duplicating a descriptor of this process.
 func pidfdGetfd() finding {

@@ -26,16 +26,3 @@ func TestRemoveAbandoned_SparesOtherDirectories(t *testing.T) {
 		t.Error(err)
 	}
 }
-
-func TestRun_FailsWithoutAnyTracing(t *testing.T) {
-	root := t.TempDir()
-	dir := filepath.Join(root, "proc/sys/kernel/yama")
-	err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, "ptrace_scope"), []byte("3\n"), 0o600))
-	if err != nil {
-		t.Fatal(err)
-	}
-	report, err := Run(t.Context(), Config{Root: root, QEMU: filepath.Join(root, "none")})
-	if err != nil || !slices.Contains(report.Failed(), "ptrace") {
-		t.Errorf("the required checks %q have failed (%v), want ptrace among them", report.Failed(), err)
-	}
-}

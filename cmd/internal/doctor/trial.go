@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -19,6 +20,7 @@ import (
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 	"fermata/protocol/wait"
+	"fermata/vmm/uffd"
 )
 
 const (
@@ -247,6 +249,9 @@ func (t *trial) checkpoint(ctx context.Context) (finding, error) {
 
 func (t *trial) liveMemory(context.Context) (finding, error) {
 	if reason := t.live.GetModeReason(); t.live.GetMode() != "live" {
+		if strings.Contains(reason, uffd.ErrNotPermitted.Error()) { // it would refer to this command
+			reason = ""
+		}
 		return warn(reason, "no: guests stay paused while their memory is copied"), nil
 	}
 	return ok("write-protected; an audit found all writes tracked"), nil

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"fermata/cmd/internal/doctor"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/render"
+	"fermata/cmd/internal/rootless"
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
@@ -26,7 +28,7 @@ import (
 func newDoctorCommand(env *app.Env) *cobra.Command {
 	var cfg doctor.Config
 	var format render.Format
-	var certs, dir string
+	var certs, dir, private string
 	var noGuest bool
 	var repo repositoryFlags
 	c := &cobra.Command{
@@ -34,7 +36,12 @@ func newDoctorCommand(env *app.Env) *cobra.Command {
 		Short: "Check this machine for problems and suggest fixes",
 		Long: `Check whether this machine can run a node, and say how to fix each problem. If a
 check is marked fail!, a daemon cannot work here, and the exit status is 7
-(unavailable). Run the command as root. It works beside running daemons.
+(unavailable). It works beside running daemons.
+
+Run as root, it checks the machine for an installation. Run as an ordinary user,
+it says whether you can run jobs and a lab without root, and checks your private
+directory. It ends with the lines to send to the administrator, if you lack KVM
+or live checkpoints. It then reads no settings of daemons, unless you give --dir.
 
 The command launches a small guest, takes checkpoints and restarts it. For that,
 it starts an agent of its own with the settings in agent.yaml, and removes
@@ -67,14 +74,25 @@ the exit status.`,
 			if c.Flags().Changed("dir") && !c.Flags().Changed("certs") {
 				certs = dir
 			}
-			// The checks of the daemons report files that cannot be read.
+			cfg.User = os.Geteuid() != 0
+			// An installation is not the business of its users, who cannot read its keys.
+			withDaemons := !cfg.User || c.Flags().Changed("dir")
 			var coordinator config.Coordinator
-			_ = config.Read(filepath.Join(dir, "coordinator.yaml"), &coordinator)
-			_ = config.Read(filepath.Join(dir, "agent.yaml"), &cfg.Agent)
-			// If that fails, the checks of the daemons say why.
-			_ = cfg.Agent.Source(filepath.Join(dir, "agent.yaml")).Enter()
-			_ = coordinator.Source(filepath.Join(dir, "coordinator.yaml")).Enter()
-			cfg.Certificates = certificatesOf(certs, cfg.Agent, coordinator)
+			if withDaemons {
+				// The checks of the daemons report files that cannot be read.
+				_ = config.Read(filepath.Join(dir, "coordinator.yaml"), &coordinator)
+				_ = config.Read(filepath.Join(dir, "agent.yaml"), &cfg.Agent)
+				// If that fails, the checks of the daemons say why.
+				_ = cfg.Agent.Source(filepath.Join(dir, "agent.yaml")).Enter()
+				_ = coordinator.Source(filepath.Join(dir, "coordinator.yaml")).Enter()
+			}
+			if withDaemons || certs != remote.ConfigDir {
+				cfg.Certificates = certificatesOf(certs, cfg.Agent, coordinator)
+			}
+			if places := rootless.PlacesOf(env.Getenv); cfg.User {
+				cfg.Agent.StateDir = config.Path(places.Disk)
+				cfg.Agent.MemoryDir = cmp.Or(cfg.Agent.MemoryDir, config.Path(places.Memory))
+			}
 			if !noGuest {
 				var err error
 				if cfg.Program, err = os.Executable(); err != nil {
@@ -89,10 +107,24 @@ the exit status.`,
 			if err != nil {
 				return app.Cause(c.Context(), fmt.Errorf("check this machine: %w", err))
 			}
-			ofDaemons := daemonChecks(c.Context(), dir)
-			report = doctor.NewReport(slices.Concat(report.Checks,
-				[]doctor.Check{containerCheck(c.Context(), dir, cfg.Agent, env.Getenv)},
-				repo.checks(c.Context(), env.Getenv, len(ofDaemons) > 0), ofDaemons))
+			var containers doctor.Check
+			var ofUser, ofDaemons []doctor.Check
+			if cfg.User {
+				containers = ownContainerCheck(c.Context(), dir, env.Getenv)
+			} else {
+				containers = containerCheck(c.Context(), dir, cfg.Agent, env.Getenv)
+			}
+			if cfg.User || private != "" {
+				ofUser = privateChecks(c.Context(), private, env.Getenv)
+			}
+			if withDaemons {
+				ofDaemons = daemonChecks(c.Context(), dir)
+			}
+			report = doctor.NewReport(slices.Concat(report.Checks, []doctor.Check{containers}, ofUser,
+				repo.checks(c.Context(), env.Getenv, len(ofUser)+len(ofDaemons) > 0), ofDaemons))
+			if cfg.User {
+				report.User = doctor.RightsOf(report)
+			}
 			if err := c.Context().Err(); err != nil {
 				return app.Cause(c.Context(), err)
 			}
@@ -103,6 +135,8 @@ the exit status.`,
 				daemon := "node agent"
 				if strings.HasPrefix(failed[0], "coordinator.") { // these checks come last
 					daemon = "coordinator"
+				} else if !withDaemons {
+					daemon = "job"
 				}
 				return fault.New(fault.Unavailable, "check this machine: no %s can run here until these checks pass: %s",
 					daemon, strings.Join(failed, ", "))
@@ -117,6 +151,7 @@ the exit status.`,
 	c.Flags().BoolVar(&noGuest, "no-guest", false, "do not try a guest")
 	c.Flags().StringVar(&repo.dir, "repository", "", "also check the file system of this `directory`")
 	c.Flags().StringVar(&repo.lab, "lab", "", "also check the repository of this lab `directory`")
+	c.Flags().StringVar(&private, "private-dir", "", "check this private `directory`")
 	verb.Format(c, &format)
 	return c
 }

@@ -21,7 +21,7 @@ import (
 type repositoryFlags struct{ dir, lab string }
 
 // checks checks the repository that the flags name, or else the environment. hasDaemons says that others check the
-// repositories of daemons.
+// repositories of daemons, or a private directory.
 func (f repositoryFlags) checks(ctx context.Context, getenv func(string) string, hasDaemons bool) []doctor.Check {
 	if f == (repositoryFlags{}) {
 		// No daemon depends on what the environment names.
