@@ -10,8 +10,8 @@ import (
 	"fermata/internal/bundled"
 )
 
-// TestLong_BundleSettings shows that doctor finds the bundle's QEMU, and that settings and the host's files still count.
-// It takes about 1 minute.
+// TestLong_BundleSettings shows that doctor finds the bundle's QEMU, and that settings and the host's files still
+// count. It takes about 1 minute.
 func TestLong_BundleSettings(t *testing.T) {
 	b := newBare(t)
 	says := func(want string, variables []string, args ...string) {
