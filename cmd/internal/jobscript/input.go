@@ -10,10 +10,12 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"fermata/cmd/internal/shell"
 	"fermata/protocol/fault"
+	"fermata/protocol/wait"
 )
 
 const (
@@ -77,6 +79,8 @@ type Input struct {
 	size    int64    // of spool
 	ended   bool
 	reading chan piece // gets the result of a read that has begun; nil: none has
+
+	doubted atomic.Bool // see Doubt
 }
 
 type piece struct {
@@ -108,6 +112,24 @@ func InputOf(stdin io.Reader) (*Input, error) {
 func errTooMuchInput() error {
 	return fault.WithHint(fault.New(fault.Invalid, "the standard input has more than 1 GiB"),
 		"give the command a file to read, and the job </dev/null")
+}
+
+// Doubt says that the job has got a signal, which may have ended the writer of its pipe. The command is then not told
+// that its input has ended. Any goroutine may call it.
+func (in *Input) Doubt() {
+	if in != nil {
+		in.doubted.Store(true)
+	}
+}
+
+// Digest identifies the content of an input that is a file. It is empty for others.
+func (in *Input) Digest() (string, error) {
+	if in == nil || in.file == nil {
+		return "", nil
+	}
+	sum := sha256.New()
+	_, err := io.Copy(sum, io.NewSectionReader(in.file, 0, maxInput))
+	return fmt.Sprintf("%x", sum.Sum(nil)), err
 }
 
 // Taken returns how much of a pipe has been read.
@@ -250,6 +272,9 @@ func (r *run) resumeInput(ctx context.Context, first Shell) (offset int64, more 
 	// The signal that has ended the last attempt may have ended the writer of the pipe long before the checkpoint.
 	if err = r.Stdin.Await(ctx, f.size+1); err == nil && r.Stdin.Taken() > f.size && r.Stdin.beginsWith(f) {
 		err = fault.WithHint(fault.New(fault.Mismatch, "the standard input was cut short in an earlier attempt"), beginAnew)
+	} else if err == nil && r.SamePipe && (r.Stdin.Taken() != f.size || !r.Stdin.beginsWith(f)) {
+		err = fault.WithHint(fault.New(fault.Mismatch, "the saved command has got another standard input"),
+			"give it the same pipe again, or begin anew with --fresh")
 	}
 	return 0, false, err
 }
@@ -285,10 +310,11 @@ func (r *run) feed(ctx context.Context, first Shell, offset int64) error {
 			offset += n
 		}
 	}
-	select { // if a signal to the whole job has ended the writer, this is not the end of the input
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(r.Poll):
+	// If a signal to the whole job has ended the writer, this is not the end of the input.
+	for waited := false; !waited || in != nil && in.doubted.Load(); waited = true {
+		if err := wait.For(ctx, r.Poll); err != nil {
+			return err
+		}
 	}
 	_, err := ask(ctx, first, "end the standard input", "", endInputScript)
 	return err

@@ -2,6 +2,7 @@ package jobscript
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -86,7 +87,22 @@ func TestInput_PipeGoesOnInTheNextAttempt(t *testing.T) {
 			r.pipe("1\n2\n", true)
 			r.finish(0, "1\n2\n")
 			refuses("1\n2\n3\n")
+			r.SamePipe = true
+			refuses("1\n9\n")
+			refuses("1\n")
 		})
+	}
+}
+
+func TestInput_PipeDoesNotEndWithASignal(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, "cat; echo ended")
+	r.pipe("1\n", true)
+	r.Stdin.Doubt()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second) // a slow machine can only hide the defect
+	defer cancel()
+	if status, err := r.Run(ctx, r.guests); err == nil {
+		t.Errorf("the command has ended with status %d", status)
 	}
 }
 

@@ -82,6 +82,7 @@ type Job struct {
 	Requeued bool          // an earlier attempt may have shown output, even if the guests have booted afresh
 
 	Stdin          *Input
+	SamePipe       bool                   // a Requeued command is continued only with the content that its pipe has had
 	Stdout, Stderr *transcript.Transcript // the caller closes them
 	OneStream      bool                   // both lead to one file, so the command gets Stdout twice, to keep their order
 	Previews       *Previews
