@@ -67,7 +67,7 @@ func TestScratch_LastsAsLongAsSomebodyHasIt(t *testing.T) {
 	if used := p.InUse(); !slices.Contains(used, second.Disk) || slices.Contains(used, killed.Disk) {
 		t.Errorf("in use: %q", used)
 	}
-	noErr(t, p.Sweep(t.Context()))
+	noErr(t, Places{Memory: p.Memory, Disk: t.TempDir()}.Sweep(t.Context()))
 	if !exists(second.Disk+"/overlay") || !exists(second.Memory) || exists(killed.Disk) || exists(killed.Memory) {
 		t.Error("the sweep has not removed exactly the directories that nobody has")
 	}

@@ -64,8 +64,12 @@ func (p Places) Open(name string) (*Scratch, error) {
 		}
 		s.held = append(s.held, held)
 	}
+	_ = os.Symlink(s.Disk, filepath.Join(s.Memory, diskLink)) // another process may have made it
 	return s, nil
 }
+
+// diskLink leads from the Memory of a Scratch to its Disk, because the next job may have another $TMPDIR.
+const diskLink = ".disk"
 
 var errSwept = errors.New("the directory has just been removed")
 
@@ -113,7 +117,11 @@ func (p Places) all() (dirs []string) {
 		entries, _ := os.ReadDir(place) // a site may forbid that
 		for _, e := range entries {
 			if strings.HasPrefix(e.Name(), prefix()) {
-				dirs = append(dirs, filepath.Join(place, e.Name()))
+				dir := filepath.Join(place, e.Name())
+				disk, err := os.Readlink(filepath.Join(dir, diskLink))
+				if dirs = append(dirs, dir); err == nil && filepath.Base(disk) == e.Name() {
+					dirs = append(dirs, disk)
+				}
 			}
 		}
 	}
