@@ -25,6 +25,7 @@ import (
 type workstation struct {
 	*testing.T
 	dir, user string
+	variable  string // that its commands get, as NAME=VALUE
 }
 
 // workstationScript waits for a file that its user makes.
@@ -34,7 +35,7 @@ echo ended | tee -a log; exit 3`
 
 func newWorkstation(t *testing.T, user int) workstation {
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.Tools)
-	w := workstation{t, t.TempDir(), strconv.Itoa(user)}
+	w := workstation{t, t.TempDir(), strconv.Itoa(user), "TMUX=one"}
 	fermata := fermataBinary(t)
 	building.Lock()
 	_, err := containers.Provide(t.Context(), fermata, mustrun.GuestDir(t))
@@ -121,10 +122,11 @@ func (w workstation) begin(flags ...string) localRun {
 	w.Helper()
 	file, err := os.CreateTemp(w.dir, "output")
 	w.check(err)
-	const script = `ip link set lo up; [ ! -e /dev/kvm ] || mount --bind "$0/closed" /dev/kvm; cd "$0/home/case"; u=$1; shift
-exec setpriv --reuid=$u --regid=$u --clear-groups env -i HOME="$0/home" TMPDIR="$0/tmp" PATH=/usr/bin:/bin \
+	const script = `ip link set lo up; [ ! -e /dev/kvm ] || mount --bind "$0/closed" /dev/kvm; cd "$0/home/case"
+u=$1 variable=$2; shift 2
+exec setpriv --reuid=$u --regid=$u --clear-groups env -i "$variable" HOME="$0/home" TMPDIR="$0/tmp" PATH=/usr/bin:/bin \
 	https_proxy=http://127.0.0.1:9 FERMATA_CONTAINER_KERNEL="$0/vmlinuz" "$0/fermata" run "$@" "$0/image" sh /job.sh`
-	cmd := exec.Command("sh", append([]string{"-ec", script, w.dir, w.user}, flags...)...)
+	cmd := exec.Command("sh", append([]string{"-ec", script, w.dir, w.user, w.variable}, flags...)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS, Setpgid: true}
 	cmd.Stdout, cmd.Stderr = file, file
 	w.check(errors.Join(cmd.Start(), file.Close()))
@@ -205,7 +207,7 @@ func TestWorkstation_TheSameCommandContinues(t *testing.T) {
 	w.wantLog("begun\nended\n")
 }
 
-// It takes about 2 minutes.
+// It takes about 3 minutes.
 func TestLong_Workstation_MeetsTrouble(t *testing.T) {
 	w := newWorkstation(t, 61732)
 	w.begin(emulated...).prints("begun\n").gets(syscall.SIGHUP).ends(paused, "took ")
@@ -213,10 +215,20 @@ func TestLong_Workstation_MeetsTrouble(t *testing.T) {
 	w.awaitNoProcess()
 	w.begin(append(emulated, "--memory=192MiB")...).ends(fault.Mismatch.ExitCode(), "other machines.*--fresh")
 
+	w.variable = "CASE=2"
+	w.begin(emulated...).ends(fault.Mismatch.ExitCode(), `have changed since: \$CASE; add --fresh`)
+	w.variable = "TMUX=another"
+
+	private := w.dir + "/home/.fermata"
+	w.check(os.Rename(private+"/jobs", w.dir+"/jobs"))
+	w.begin(emulated...).ends(fault.NotFound.ExitCode(), "has left checkpoints below")
+	w.check(errors.Join(os.Remove(private+"/jobs"), os.Rename(w.dir+"/jobs", private+"/jobs")))
 	repositories, _ := filepath.Glob(w.dir + "/home/.fermata/jobs/*/repository")
 	w.check(os.Rename(repositories[0], w.dir+"/purged"))
 	w.begin(emulated...).ends(fault.NotFound.ExitCode(), "are gone from the repository")
 	w.check(errors.Join(os.RemoveAll(repositories[0]), os.Rename(w.dir+"/purged", repositories[0])))
+	w.check(os.Remove(repositories[0] + "/fermata-repository"))
+	w.begin(emulated...).prints("restarted").gets(syscall.SIGINT).ends(paused, "")
 
 	// A fresh start gives the checkpoint up, even if it is killed before it has one of its own.
 	w.begin(append(emulated, "--fresh")...).prints("begun\n")
@@ -231,4 +243,37 @@ func TestLong_Workstation_MeetsTrouble(t *testing.T) {
 		w.begin(emulated...).ends(3, "(?s)started.*\nbegun\nended\n")
 	}
 	w.wantLog("begun\nbegun\nended\nbegun\nended\n")
+}
+
+// signal sends a signal to the process of the user whose command line has a text.
+func (w workstation) signal(text string, signal syscall.Signal) {
+	for _, pid := range w.processes() {
+		if line, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline"); bytes.Contains(line, []byte(text)) {
+			w.check(syscall.Kill(pid, signal))
+		}
+	}
+}
+
+// The launcher passes no input on, as that of PBS. It takes about 2 minutes.
+func TestLong_OwnDaemons_EndTogether(t *testing.T) {
+	w := newWorkstation(t, 61733)
+	job := append([]string{"--job=1", "--launcher=env", "--requeue=echo again"}, emulated...)
+	w.begin(job...).prints("begun\n").gets(syscall.SIGUSR1).ends(paused, "(?s)took .*again")
+	w.begin(job...).prints("restarted").gets(syscall.SIGKILL).ends(-1, "")
+	w.awaitNoProcess()
+
+	silent := w.begin(append(job, "--patience=10s")...).prints("restarted")
+	w.signal("job\x00agent", syscall.SIGSTOP)
+	silent.ends(paused, "(?s)has been silent.*again")
+	w.awaitNoProcess()
+	for try := range 4 {
+		run := w.begin(job...).prints("restarted")
+		if w.signal("job\x00agent", syscall.SIGKILL); try < 3 {
+			run.ends(paused, "(?s)agent on .* has ended.*again")
+		} else {
+			run.ends(fault.Aborted.ExitCode(), "daemons keep failing.*checkpoints are kept")
+		}
+	}
+	w.openGate()
+	w.begin(job...).ends(3, "\nended\n")
 }

@@ -113,11 +113,17 @@ func (a anchor) runPrivately(ctx context.Context, ticket string) (err error) {
 		return err
 	}
 	defer lock.Close()
-	needed, agentEnded := context.WithCancel(a.untilInputEnds(ctx))
-	defer agentEnded()
-	stop, err := node.StartAgent(a.env.Getenv, agentEnded)
+	needed, giveUp := context.WithCancel(a.untilInputEnds(ctx))
+	defer giveUp()
+	stop, err := node.StartAgent(a.env.Getenv, giveUp)
 	if err != nil {
 		return err
+	}
+	if !a.untilEOF {
+		go func() { // it ends with the process
+			node.AwaitCoordinatorsEnd(needed)
+			giveUp()
+		}()
 	}
 	a.awaitDismissal(needed, node.Jobs)
 	_ = lock.AwaitIdle(needed) // the agent ends in any case

@@ -32,9 +32,9 @@ func (r *runner) howToContinue() string {
 	return "give a new job the key " + r.key
 }
 
-// forgetCramped is called when the guests run.
-func (r *runner) forgetCramped() {
+// forgetNote removes a count of attempts.
+func (r *runner) forgetNote(name string) {
 	if root, err := r.notes.Root(false); err == nil {
-		_ = root.Remove(crampedNote) // at worst, the job gives up earlier
+		_ = root.Remove(name) // at worst, the job gives up earlier
 	}
 }

@@ -40,8 +40,16 @@ func (r *runner) began(restarted bool) error {
 		return fault.New(fault.NotFound,
 			"no job with the key %s has left a checkpoint, so there is nothing to deliver", r.key)
 	}
+	check := r.missCheckpoints
+	if restarted {
+		check = r.compareLocal
+	}
+	if err := check(); err != nil {
+		return err
+	}
 	r.takeNotes(restarted)
-	r.forgetCramped()
+	r.noteLocal(restarted)
+	r.forgetNote(crampedNote)
 	if r.containers != nil {
 		if err := r.noteContainers(r.containers, restarted); err != nil {
 			return err
@@ -72,6 +80,9 @@ func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, err
 			if s == syscall.SIGTERM {
 				r.terminated.Store(true)
 			}
+			if warningOf(s) == attempt.Terminate {
+				r.script.Stdin.Doubt()
+			}
 			warn(warningOf(s))
 		}
 	}()
@@ -86,6 +97,15 @@ func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, err
 	}()
 	if ready, err := r.awaitNodes(ctx, a, held, warnings); !ready {
 		return attempt.Result{Outcome: attempt.Paused, Interrupted: true}, err // a successor would fare no better
+	}
+	if held.site != nil {
+		go func() { // it ends with ctx
+			if node := held.site.AwaitLoss(ctx, r.patience); node != "" {
+				r.env.Notice("the job's agent on %s has been silent for %s", node, r.patience)
+				r.nodeFailed.Store(true)
+				warn(attempt.Lost)
+			}
+		}()
 	}
 	target := remote.JobTarget(held.job)
 	cfg := attempt.Config{

@@ -21,12 +21,12 @@ import (
 	"fermata/protocol/api"
 )
 
-// isLocal reports whether "fermata run" is in no batch system. With an installation, a key alone may name a job that
-// "fermata job begin" has admitted.
+// isLocal reports whether "fermata run" is in no batch system. A key alone may also name a job that "fermata job begin"
+// has admitted.
 func (r *runner) isLocal(o otherSystem) bool {
 	getenv := r.env.Getenv
-	return o.job == "" && getenv("PBS_JOBID") == "" && getenv("LSB_JOBID") == "" &&
-		(o.key == "" || r.bringsOwn() && o.nodes == 1 && o.launcher == "" && o.requeue == "")
+	_, notAdmitted := remote.JobsDir(getenv).Find(o.id())
+	return o.job == "" && getenv("PBS_JOBID") == "" && getenv("LSB_JOBID") == "" && notAdmitted != nil
 }
 
 // runLocally runs a job on this machine. Each run is a job of its own, which continues the key of the one before.
@@ -34,7 +34,7 @@ func (r *runner) runLocally(c *cobra.Command, o otherSystem) error {
 	if o.nodes != 1 || o.launcher != "" || o.requeue != "" {
 		return app.Usagef("--nodes, --launcher and --requeue are for a batch system, and need --job")
 	}
-	r.local, r.own.keyGiven = true, o.key != ""
+	r.local, r.own.keyGiven, r.script.SamePipe = true, o.key != "", o.key == ""
 	if r.id, r.key = "local-"+strings.ToLower(rand.Text()[:8]), o.key; o.key == "" {
 		r.key = r.keyOfCommand()
 	}

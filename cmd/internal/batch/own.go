@@ -1,13 +1,10 @@
 package batch
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"io"
 	"io/fs"
 	"os"
-	"runtime/debug"
 	"slices"
 	"sync"
 	"time"
@@ -15,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/allocation"
-	"fermata/cmd/internal/attempt"
 	"fermata/cmd/internal/container/site"
 	"fermata/cmd/internal/jobstate"
 	"fermata/cmd/internal/private"
@@ -41,8 +37,17 @@ type own struct {
 	keyGiven    bool   // for a job without a batch system
 
 	home     rootless.Home // empty: the job uses an installation
+	place    place         // of its checkpoints; at first, as an earlier attempt has noted it
 	needsKVM bool
 	granted  func() allocation.Job // what the batch system has given
+}
+
+// place is the note that says where the checkpoints of a job are. It lies elsewhere, so that a job which has lost
+// them knows that.
+type place struct {
+	Home  []byte `json:"home"`
+	Name  string `json:"name"` // of the job's directory there
+	Saved bool   `json:"saved"`
 }
 
 func (o *own) addFlags(c *cobra.Command) {
@@ -69,7 +74,7 @@ func (r *runner) takeTurn() (leadership, io.Closer, error) {
 // its checkpoints are, whatever its present nodes have.
 func (r *runner) chooseSite() (err error) {
 	_, hasRun := jobstate.Load[string](r.notes, ownerNote)
-	was, isPrivate := jobstate.Load[[]byte](r.notes, privateNote)
+	was, isPrivate := jobstate.Load[place](r.notes, privateNote)
 	switch {
 	case !r.inherits() || hasRun != nil && errors.Is(isPrivate, fs.ErrNotExist):
 		if !r.bringsOwn() {
@@ -87,9 +92,10 @@ func (r *runner) chooseSite() (err error) {
 	case isPrivate != nil:
 		return fault.Wrap(fault.Unavailable, isPrivate, "find the checkpoints of the job")
 	case r.own.dir != "": // they may have been moved there
+		r.own.place = was
 		r.own.home, err = rootless.FindHome(r.own.dir, r.env.Getenv)
 	default:
-		r.own.home = rootless.Home(was)
+		r.own.place, r.own.home = was, rootless.Home(was.Home)
 	}
 	if err == nil && os.Geteuid() == 0 {
 		err = fault.WithHint(fault.New(fault.Denied, "guests never run as root"), "run this command as an ordinary user")
@@ -117,14 +123,25 @@ func (r *runner) useHome() {
 	r.allocation = func() allocation.Job { return private.ForGuests(r.own.granted()).Within(private.Room(getenv)) }
 }
 
-// notePrivate tells later attempts where the checkpoints are.
-func (r *runner) notePrivate() {
+// notePlace tells later attempts where the checkpoints are, and whether there are any.
+func (r *runner) notePlace(saved bool) {
 	if r.own.home == "" {
 		return
 	}
-	if err := jobstate.Save(r.notes, privateNote, []byte(r.own.home)); err != nil {
+	r.own.place.Home, r.own.place.Saved = []byte(r.own.home), saved
+	if err := jobstate.Save(r.notes, privateNote, r.own.place); err != nil {
 		r.env.Notice("cannot note where the checkpoints are, so later attempts need the same directory: %v", err)
 	}
+}
+
+// missCheckpoints is called when guests have booted. It fails if they should have been restarted.
+func (r *runner) missCheckpoints() error {
+	if p := r.own.place; p.Saved {
+		return fault.WithHint(fault.New(fault.NotFound, "an earlier attempt has left checkpoints below %s, but this one "+
+			"finds none in %s", text.Shown(string(p.Home)), text.Shown(string(r.own.home))),
+			"all attempts need the same private directory, and it must not be purged; "+anew)
+	}
+	return nil
 }
 
 // accelerate applies --accel. A job that brings its own daemons is emulated only on request: nobody has prepared its
@@ -157,61 +174,4 @@ func (r *runner) allowLongPauses(s *spec.Spec) error {
 		}
 	}
 	return err
-}
-
-// leadPrivately is lead with the job's own daemons.
-func (r *runner) leadPrivately(ctx context.Context) (result attempt.Result, err error) {
-	debug.FreeOSMemory() // the guests need what the conversion of their images has taken
-	saved := false
-	defer func() { err = r.countFailure(saved, err) }()
-	own, err := private.Open(ctx, private.Config{
-		Home: r.own.home, Job: r.id, Key: r.request.Key, Origin: r.request.Origin, Restarts: r.restarts,
-		Shares: private.ForGuests(r.own.granted()).Each(), Interface: r.own.device, NeedsKVM: r.own.needsKVM,
-		Getenv: r.env.Getenv, Notice: r.env.Notice,
-	})
-	if err != nil && ctx.Err() != nil {
-		return attempt.Result{Outcome: attempt.Paused, Interrupted: true}, nil
-	} else if err != nil {
-		return result, err
-	}
-	r.env.Notice("this job runs its own coordinator and agents, and keeps its checkpoints in %s", text.Shown(own.Dir()))
-	held, err := hold(own.Jobs, r.id)
-	if held.site = own; err == nil {
-		serving, stop := own.WhileServing(ctx)
-		if result, err = r.lead(serving, held); serving.Err() != nil && (err != nil || result.Outcome != attempt.Finished) {
-			err = context.Cause(serving)
-		}
-		stop()
-	}
-	saved = own.HasSaved(ctx)
-	if err := own.Close(ctx, err == nil && r.isOver(result)); err != nil {
-		r.env.Notice("%v", err)
-	}
-	return result, err
-}
-
-const (
-	failuresNote = "failures.json" // the attempts since the last checkpoint whose daemons have failed
-	maxFailures  = 5
-)
-
-// countFailure returns err, unless the job's daemons have failed so often in a row that a requeue would be futile.
-func (r *runner) countFailure(saved bool, err error) error {
-	n, _ := jobstate.Load[int](r.notes, failuresNote) // the first has none
-	failed := r.nodeFailed.Load() || fault.ClassOf(err) == fault.Unavailable
-	switch {
-	case errors.Is(err, private.ErrDeposed) || r.requeue == nil || err != nil && !r.requeued:
-		return err
-	case saved && n > 0:
-		_ = jobstate.Save(r.notes, failuresNote, 0) // at worst, the job gives up earlier
-		return err
-	case saved || !failed:
-		return err
-	}
-	if n++; jobstate.Save(r.notes, failuresNote, n%maxFailures) == nil && n < maxFailures {
-		return err
-	}
-	return fault.WithHint(
-		fault.New(fault.Aborted, "the job is not requeued again, because its daemons keep failing (attempts: %d): %v", n,
-			cmp.Or(err, errors.New("see above"))), "its checkpoints are kept; to continue, "+r.howToContinue())
 }

@@ -19,7 +19,6 @@ import (
 	"fermata/cmd/internal/cluster"
 	"fermata/cmd/internal/jobscript"
 	"fermata/cmd/internal/jobstate"
-	"fermata/cmd/internal/private"
 	"fermata/cmd/internal/transcript"
 	"fermata/cmd/internal/verb"
 	"fermata/coordinator/spec"
@@ -102,7 +101,8 @@ type runner struct {
 	// requeuesAlways says that requeue leaves a job alone that the batch system is ending. Otherwise a job that
 	// its user has deleted would come back.
 	requeuesAlways bool
-	preempted      func(context.Context) bool // nil: unknown
+	preempted      func(context.Context) bool                // nil: unknown
+	suspended      func(ctx context.Context, id string) bool // likewise, for any job
 }
 
 func (r *runner) addFlags(c *cobra.Command) {
@@ -213,15 +213,15 @@ func (r *runner) run(ctx context.Context) (err error) {
 		r.leaveStep(step{Paused: ctx.Err() != nil})
 		return err
 	}
-	var result attempt.Result
-	if err = refusal; err == nil && r.own.home != "" {
-		result, err = r.leadPrivately(ctx)
-	} else if err == nil {
-		result, err = r.lead(ctx, held)
+	switch {
+	case refusal != nil && r.bringsOwn():
+		return r.conclude(ctx, attempt.Result{}, r.countFailure(refusal))
+	case refusal != nil:
+		return r.conclude(ctx, attempt.Result{}, refusal)
+	case r.own.home != "":
+		return r.runPrivately(ctx)
 	}
-	if errors.Is(err, private.ErrDeposed) { // the notes are those of its successor
-		return err
-	}
+	result, err := r.lead(ctx, held)
 	return r.conclude(ctx, result, err)
 }
 

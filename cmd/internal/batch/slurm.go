@@ -90,7 +90,7 @@ func (r *runner) runInSlurm(c *cobra.Command, group int) error {
 	r.request.Fresh = r.request.FreshOnce && job.Restarts == 0
 	r.id, r.key, r.request.Nodes = job.ID, cmp.Or(r.request.Key, job.ID), uint32(max(job.Nodes, 1))
 	r.request.Origin, r.launcher, r.end, r.requeued = job.Origin, job.Launcher(), job.End, job.Restarts > 0
-	r.restarts = job.Restarts
+	r.restarts, r.suspended = job.Restarts, slurm.Suspended
 	r.allocation = func() allocation.Job { return r.grantOf(c.Context(), job) }
 	return r.run(c.Context())
 }

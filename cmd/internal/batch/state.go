@@ -15,7 +15,7 @@ const anew = "to begin anew, submit a job with --fresh"
 const (
 	allocationNote = "allocation.json"
 	bootedNote     = "containers.json"
-	privateNote    = "private.json" // the directory of a job that has brought its own daemons
+	privateNote    = "private.json" // see place
 	ownerNote      = "job.json"     // the ID of the last job whose guests have run; earlier releases have none
 )
 
@@ -54,7 +54,7 @@ func (r *runner) takeNotes(restarted bool) {
 	if !restarted && (!r.requeued || owner != r.id) {
 		r.forget()
 	}
-	r.notePrivate()
+	r.notePlace(restarted)
 	err := jobstate.Save(r.notes, ownerNote, r.id)
 	if r.sized == nil { // the transcripts report what matters
 		return
@@ -74,7 +74,7 @@ func (r *runner) forgetState(succeeded bool) {
 	if !succeeded {
 		keep = append(keep, r.script.Journals()...)
 		if r.key != r.id {
-			keep = append(keep, allocationNote, bootedNote, privateNote)
+			keep = append(keep, allocationNote, bootedNote, privateNote, givenNote)
 		}
 	}
 	for _, t := range r.streams {

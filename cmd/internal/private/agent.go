@@ -9,9 +9,11 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"strconv"
 	"syscall"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/spf13/cobra"
@@ -35,6 +37,9 @@ type agentSettings struct {
 	Files                                        identity.Files
 	MemoryBytes                                  uint64 // 0: unknown
 }
+
+// stopBudget is how long an agent may take to end. If it is killed, its guests end, too.
+const stopBudget = 20 * time.Second
 
 // StartAgent starts the node's agent as a child of this process, and so in its control groups. It is a process of its
 // own, because it has to see the anchor's lock as another's. ended is called when it has ended. stop ends it with its
@@ -79,7 +84,8 @@ func (n *Node) StartAgent(getenv func(string) string, ended func()) (stop func()
 		return nil, fmt.Errorf("start the job's agent: %w", err)
 	}
 	_ = json.NewEncoder(input).Encode(agentSettings{ // an agent that does not get them ends
-		Name: n.name, StateDir: n.path("state"), MemoryDir: n.scratch.Memory, Repository: t.repository(), Cache: t.Cache,
+		Name: n.name, StateDir: n.path("state"), MemoryDir: filepath.Join(n.scratch.Memory, "guests"),
+		Repository: t.repository(), Cache: t.Cache,
 		Listen: ports[0].String(), FabricListen: ports[1].String(), Coordinator: t.Coordinator.String(),
 		Jobs: n.Jobs, Files: n.files(identity.RoleAgent), MemoryBytes: t.memoryHere(getenv),
 	})
@@ -91,6 +97,7 @@ func (n *Node) StartAgent(getenv func(string) string, ended func()) (stop func()
 	return func() error {
 		defer release()
 		_ = input.Close() // Wait may have closed it
+		defer time.AfterFunc(stopBudget, func() { _ = cmd.Process.Kill() }).Stop()
 		if err := <-waited; err != nil {
 			return fault.New(fault.Unavailable, "the job's agent on %s has ended (%v)%s", n.name, err, lastWords(log.Name()))
 		}

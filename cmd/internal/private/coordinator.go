@@ -42,7 +42,8 @@ func coordinate(ctx context.Context, n *Node, l *ledger.Ledger, record ledger.Re
 	if err != nil {
 		return nil, err
 	}
-	if err := takeOwnership(ctx, n.ticket, id, l); err != nil {
+	own := func(ctx context.Context) error { return takeOwnership(ctx, n.ticket, id, l) }
+	if err := own(ctx); err != nil {
 		return nil, err
 	}
 	logFile, err := os.OpenFile(n.path("coordinator.log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
@@ -65,7 +66,7 @@ func coordinate(ctx context.Context, n *Node, l *ledger.Ledger, record ledger.Re
 		defer close(c.stopped)
 		err := etcd.Run(context.WithoutCancel(ctx), func(running context.Context, client *clientv3.Client) error {
 			defer context.AfterFunc(running, c.stop)()
-			built, err := c.assemble(client, n, id, ledger.Store{Ledger: l}, record, log)
+			built, err := c.assemble(client, n, id, owningStore{ledger.Store{Ledger: l}, own}, record, log)
 			if err != nil {
 				return err
 			}
@@ -92,10 +93,12 @@ func coordinate(ctx context.Context, n *Node, l *ledger.Ledger, record ledger.Re
 // takeOwnership makes the repository that of this attempt's authority.
 func takeOwnership(ctx context.Context, t ticket, id *identity.Identity, l *ledger.Ledger) error {
 	repo, err := repository.Open(ctx, repository.Config{Dir: t.repository()})
-	if err == nil {
-		err = l.Check(ctx)
-	}
 	if err != nil {
+		return err
+	}
+	if owner, err := repo.Owner(ctx); err == nil && owner.Installation == id.Installation() {
+		return nil
+	} else if err := l.Check(ctx); err != nil {
 		return err
 	}
 	if _, err := repo.Disown(ctx); err != nil && !errors.Is(err, repository.ErrNotFound) {
@@ -104,8 +107,23 @@ func takeOwnership(ctx context.Context, t ticket, id *identity.Identity, l *ledg
 	return repo.Own(ctx, id.Installation(), "job "+t.Job+" on "+t.Leader)
 }
 
+// owningStore takes the repository again before each round. An earlier attempt may have been delayed in takeOwnership.
+type owningStore struct {
+	ledger.Store
+	own func(context.Context) error
+}
+
+// NextEpoch implements store.Store.
+func (s owningStore) NextEpoch(ctx context.Context, f store.Fence, cluster string, atLeast uint64) (uint64, error) {
+	epoch, err := s.Store.NextEpoch(ctx, f, cluster, atLeast)
+	if err == nil {
+		_ = s.own(ctx) // the round reports what is wrong with the repository
+	}
+	return epoch, err
+}
+
 func (c *coordination) assemble(
-	client *clientv3.Client, n *Node, id *identity.Identity, noted ledger.Store, record ledger.Record, log hclog.Logger,
+	client *clientv3.Client, n *Node, id *identity.Identity, noted owningStore, record ledger.Record, log hclog.Logger,
 ) (_ *coordinator.Coordinator, err error) {
 	if c.store, err = etcdstore.New(etcdstore.Config{Client: client, Logger: log.Named("store")}); err != nil {
 		return nil, err
@@ -115,7 +133,7 @@ func (c *coordination) assemble(
 	if err != nil {
 		return nil, err
 	}
-	noted.Store = c.store
+	noted.Store.Store = c.store
 	return coordinator.New(coordinator.Config{
 		Listen: []string{address}, Identity: id, Repository: repository.Config{Dir: n.ticket.repository()},
 		State:         &coordinator.State{Store: noted, Elector: seeder{candidate, record, c}},
@@ -205,4 +223,23 @@ func (s *Site) AwaitAgents(ctx context.Context) error {
 			arrived, len(t.Shares), t.Coordinator), "if a firewall is in the way, "+chooseInterface)
 	}
 	return err
+}
+
+// AwaitLoss returns a node whose lease has expired for some time, or nothing when ctx ends. In an installation, another
+// agent would take its guests over. Here, nobody may notice that it has died, because the node itself is well.
+func (s *Site) AwaitLoss(ctx context.Context, patience time.Duration) (node string) {
+	const pause = 5 * time.Second
+	silent := map[string]time.Duration{} // counted in looks, because the whole job may have been suspended
+	_ = wait.Until(ctx, pause, func() (bool, error) {
+		nodes, _ := s.coordinator.store.Nodes(ctx) // the next look may succeed
+		for _, n := range nodes {
+			if silent[n.GetName()] += pause; n.GetAlive() {
+				delete(silent, n.GetName())
+			} else if silent[n.GetName()] > max(patience, 2*pause) {
+				node = n.GetName()
+			}
+		}
+		return node != "", nil
+	})
+	return node
 }

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -13,6 +15,7 @@ import (
 	"fermata/cmd/internal/rootless"
 	"fermata/nodeagent/admission"
 	"fermata/protocol/identity"
+	"fermata/protocol/wait"
 )
 
 // Node is what an attempt has on this node. The leading process and the anchor of its node have the same.
@@ -105,6 +108,18 @@ func (n *Node) issue(role identity.Role) (*identity.Identity, error) {
 		return nil, err
 	}
 	return identity.Load(files.Cert, files.Key, files.CA)
+}
+
+// AwaitCoordinatorsEnd returns when the coordinator's machine says that nothing listens at its port, or ctx ends.
+func (n *Node) AwaitCoordinatorsEnd(ctx context.Context) {
+	_ = wait.Until(ctx, 200*time.Millisecond, func() (bool, error) {
+		c, err := new(net.Dialer).DialContext(ctx, "tcp", n.ticket.Coordinator.String())
+		if err == nil { // the coordinator waits for a handshake for two minutes
+			defer func() { _ = c.Close() }() // nothing was written
+			_ = wait.ForIO(ctx, c.SetDeadline, func() error { _, err := c.Read(make([]byte, 1)); return err })
+		}
+		return errors.Is(err, unix.ECONNREFUSED), nil
+	})
 }
 
 // Close removes the attempt from this node, unless another process of it is still there.

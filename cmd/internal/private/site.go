@@ -1,6 +1,7 @@
 package private
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -35,6 +36,9 @@ type Config struct {
 	Key      string
 	Origin   string // the batch system that has chosen the ID; empty: unknown
 	Restarts int
+	Name     string // of the directory in which an earlier attempt has been; empty: unknown
+	// Suspended reports whether the batch system has suspended the job with an ID. It may be nil.
+	Suspended func(ctx context.Context, id string) bool
 
 	Shares    []allocation.Share // one for each node, without what the daemons need; see ForGuests
 	Interface string             // over which the nodes reach each other; empty: that of their names
@@ -47,8 +51,8 @@ type Config struct {
 // dir returns the directory of the job's key. Two batch systems may share a Home, and use the same IDs.
 func (c Config) dir() (string, error) {
 	jobs, err := c.Home.Sub(jobsDir)
-	if err != nil || c.Origin == "" {
-		return filepath.Join(jobs, c.Key), err
+	if err != nil || c.Origin == "" || c.Name != "" {
+		return filepath.Join(jobs, filepath.Base(cmp.Or(c.Name, c.Key))), err
 	}
 	qualified := filepath.Join(jobs, c.Key+"@"+c.Origin)
 	if _, err := os.Stat(qualified); err == nil || c.Key == c.Job {
@@ -57,6 +61,15 @@ func (c Config) dir() (string, error) {
 		return "", err
 	}
 	return filepath.Join(jobs, c.Key), nil
+}
+
+func (c Config) claim() ledger.Claim {
+	suffix := strings.TrimSuffix("@"+c.Origin, "@")
+	suspended := func(ctx context.Context, job string) bool {
+		id, ours := strings.CutSuffix(job, suffix)
+		return ours && c.Suspended != nil && c.Suspended(ctx, id)
+	}
+	return ledger.Claim{Job: c.Job + suffix, Restarts: c.Restarts, Suspended: suspended, Notice: c.Notice}
 }
 
 // Site is the installation of one attempt, as the process that leads it sees it.
@@ -79,15 +92,14 @@ func Open(ctx context.Context, cfg Config) (_ *Site, err error) {
 	if s.dir, err = cfg.dir(); err != nil {
 		return nil, err
 	}
-	claim := ledger.Claim{Job: cfg.Job, Restarts: cfg.Restarts, Notice: cfg.Notice}
-	if s.ledger, err = ledger.Take(ctx, filepath.Join(s.dir, ledgerDir), claim, ledger.Usual); err != nil {
+	if s.ledger, err = ledger.Take(ctx, filepath.Join(s.dir, ledgerDir), cfg.claim(), ledger.Usual); err != nil {
 		return nil, err
 	}
 	watch, stop := context.WithCancel(context.WithoutCancel(ctx))
 	s.stopWatching = stop
 	s.watching.Go(func() { s.ledger.Watch(watch) })
 	if err := s.open(ctx, cfg); err != nil {
-		_ = s.Close(ctx, false) // which would only report the same trouble
+		_ = errors.Join(s.Stop(ctx, false), s.Leave(ctx)) // they would only report the same trouble
 		return nil, err
 	}
 	return s, nil
@@ -133,7 +145,9 @@ func (s *Site) inherit(ctx context.Context, record ledger.Record) error {
 	cfg := repository.Config{Dir: filepath.Join(s.dir, repositoryDir)}
 	repo, err := repository.Create(ctx, cfg)
 	if errors.Is(err, repository.ErrExists) {
-		repo, err = repository.Open(ctx, cfg)
+		if _, err = repository.RebuildRecord(ctx, cfg); err == nil { // a purge takes that file first
+			repo, err = repository.Open(ctx, cfg)
+		}
 	}
 	if err != nil {
 		return err
@@ -198,29 +212,39 @@ func (s *Site) HasSaved(ctx context.Context) bool {
 	return err == nil && !r.Saved.IsZero() && !r.Saved.Equal(s.savedBefore)
 }
 
-// closeBudget bounds the end of an attempt, apart from the removal of its files.
+// closeBudget bounds each step at the end of an attempt, apart from the removal of its files.
 const closeBudget = 10 * time.Second
 
-// Close ends the coordinator. It removes the job's directory if discard is set, or if no attempt could use it.
-func (s *Site) Close(ctx context.Context, discard bool) (err error) {
-	ctx = context.WithoutCancel(ctx)
-	brief, cancel := context.WithTimeout(ctx, closeBudget)
+// Stop ends the coordinator. With discard, no later attempt uses the checkpoints. Its only error is ErrDeposed.
+func (s *Site) Stop(ctx context.Context, discard bool) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeBudget)
 	defer cancel()
 	if s.coordinator != nil {
 		s.coordinator.end()
 	}
 	if s.Node != nil {
-		err = s.Node.Close(brief)
+		_ = s.Node.Close(ctx) // the next job tries again
 	}
 	s.stopWatching()
 	s.watching.Wait()
-	if s.ledger.Deposed().Err() != nil {
-		return err
+	// If that cannot be noted, as over a quota, the removal makes room.
+	_ = s.ledger.Update(ctx, func(r *ledger.Record) { r.Job.Void = r.Job.Void || discard })
+	_ = s.ledger.Check(ctx)
+	return context.Cause(s.ledger.Deposed())
+}
+
+// Leave follows Stop. It leaves the job to the next attempt, or removes its directory if none could use that.
+func (s *Site) Leave(ctx context.Context) error {
+	ctx = context.WithoutCancel(ctx)
+	brief, cancel := context.WithTimeout(ctx, closeBudget)
+	defer cancel()
+	switch {
+	case s.ledger.Deposed().Err() != nil:
+		return nil
+	case s.isSpent(brief):
+		return s.remove(ctx)
 	}
-	if discard || s.isSpent(brief) {
-		return errors.Join(err, s.remove(ctx))
-	}
-	return errors.Join(err, os.RemoveAll(s.Ticket()), s.ledger.Release(brief))
+	return errors.Join(os.RemoveAll(s.Ticket()), s.ledger.Release(brief))
 }
 
 // isSpent reports whether it is certain that the job has no checkpoint to continue from, and has lost none.
@@ -239,10 +263,6 @@ func (s *Site) isSpent(ctx context.Context) bool {
 }
 
 func (s *Site) remove(ctx context.Context) error {
-	// If that cannot be noted, as over a quota, the removal makes room.
-	if err := s.ledger.Update(ctx, func(r *ledger.Record) { r.Job.Void = true }); errors.Is(err, ledger.ErrDeposed) {
-		return err
-	}
 	err := os.Rename(filepath.Join(s.dir, repositoryDir), filepath.Join(s.Ticket(), repositoryDir))
 	if err == nil {
 		err = os.RemoveAll(s.Ticket())

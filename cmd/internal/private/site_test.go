@@ -55,7 +55,7 @@ func TestInherit_AbortsTheRoundsOfAnAttemptThatStillRuns(t *testing.T) {
 	}
 }
 
-func TestClose_RemovesOnlyWhatNobodyNeeds(t *testing.T) {
+func TestLeave_RemovesOnlyWhatNobodyNeeds(t *testing.T) {
 	saved := func(r *ledger.Record) { r.Saved = time.Now() }
 	for name, c := range map[string]struct {
 		record           func(*ledger.Record)
@@ -75,14 +75,25 @@ func TestClose_RemovesOnlyWhatNobodyNeeds(t *testing.T) {
 			if c.deposed {
 				attemptIn(t, dir, 1)
 			}
-			if err := s.Close(t.Context(), c.discard); err != nil && !c.deposed {
-				t.Error(err)
+			if err := s.Stop(t.Context(), c.discard); errors.Is(err, ErrDeposed) != c.deposed {
+				t.Errorf("stop: %v", err)
 			}
+			noErr(t, s.Leave(t.Context()))
 			_, err := repository.Open(t.Context(), repository.Config{Dir: filepath.Join(dir, repositoryDir)})
 			if exists(dir) != c.stays || c.stays && err != nil || exists(s.Ticket()) {
 				t.Errorf("the directory exists: %v; its repository: %v", exists(dir), err)
 			}
 		})
+	}
+}
+
+func TestRemove_LeavesTheRepositoryOfASuccessor(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "key")
+	old := attemptIn(t, dir, 0)
+	noErr(t, old.Stop(t.Context(), true))
+	attemptIn(t, dir, 1)
+	if err := old.Leave(t.Context()); err == nil || !exists(filepath.Join(dir, repositoryDir)) {
+		t.Errorf("the earlier attempt has removed it: %v", err)
 	}
 }
 

@@ -54,3 +54,9 @@ func OwnJobs(ctx context.Context) ([]string, error) {
 		"--format", "%A")
 	return strings.Fields(out), err
 }
+
+// Suspended reports whether Slurm has suspended or stopped a job. Without an answer, it has not.
+func Suspended(ctx context.Context, id string) bool {
+	state, _ := run(ctx, "squeue", "--noheader", "--jobs", id, "--format", "%T")
+	return strings.Contains(state, "SUSPENDED") || strings.Contains(state, "STOPPED")
+}

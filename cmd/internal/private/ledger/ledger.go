@@ -69,7 +69,9 @@ type Ledger struct {
 type Claim struct {
 	Job      string // its ID in the batch system
 	Restarts int    // how often that has requeued it, if it tells
-	Notice   func(format string, args ...any)
+	// Suspended reports whether the batch system keeps another job from answering. It may be nil.
+	Suspended func(ctx context.Context, job string) bool
+	Notice    func(format string, args ...any)
 }
 
 // Take makes this process the holder of the ledger in dir. It creates dir and its parent if need be. It takes the job
@@ -132,18 +134,17 @@ func (l *Ledger) contest(ctx context.Context, last entry, c Claim) error {
 		return nil
 	case h.Job == c.Job && h.Restarts > c.Restarts && h.state(l.own) == running:
 		return fault.Wrap(fault.Denied, ErrDeposed, "")
-	case h.state(l.own) == running:
+	case h.state(l.own) == running, h.Job != c.Job && c.Suspended != nil && c.Suspended(ctx, h.Job):
 		return runs
 	}
 	c.Notice("asking whether job %s on %s, which has not ended in order, still runs", h.Job, text.Shown(h.Host))
-	if err := l.inTurn(ctx, l.dir.knock); err != nil {
-		return err
-	}
 	asked := time.Now()
 	return wait.Until(ctx, l.times.Watch/10, func() (bool, error) {
 		var now entry
 		err := l.inTurn(ctx, func() (err error) {
-			now, _, err = l.dir.newest()
+			if now, _, err = l.dir.newest(); err == nil && now.number == last.number {
+				err = l.dir.knock() // again, because the holder may have removed it along with its previous entry
+			}
 			return err
 		})
 		switch {

@@ -29,7 +29,8 @@ func noErr(t *testing.T, err error) {
 func newDir(t *testing.T) string { return filepath.Join(t.TempDir(), "key", "ledger") }
 
 func claim(job string, restarts int) Claim {
-	return Claim{Job: job, Restarts: restarts, Notice: func(string, ...any) {}}
+	suspended := func(_ context.Context, job string) bool { return job == "suspended" }
+	return Claim{Job: job, Restarts: restarts, Suspended: suspended, Notice: func(string, ...any) {}}
 }
 
 func take(t *testing.T, dir, job string, restarts int) *Ledger {
@@ -67,6 +68,9 @@ func TestTake_DeposesOnlyWhatMayBeDeposed(t *testing.T) {
 		"its process has ended":           {job: "2", holder: func(h *holder) { h.Process.Started++ }},
 		"its machine has rebooted":        {job: "2", holder: func(h *holder) { h.Process.BootID += "0" }},
 		"it is silent on another host":    {job: "2", holder: onAnotherHost},
+		"it is suspended there": {
+			job: "2", holder: func(h *holder) { onAnotherHost(h); h.Job = "suspended" }, refusal: fault.Exists,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := newDir(t)

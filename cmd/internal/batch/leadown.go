@@ -1,0 +1,115 @@
+package batch
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"path/filepath"
+	"runtime/debug"
+
+	"fermata/cmd/internal/attempt"
+	"fermata/cmd/internal/jobstate"
+	"fermata/cmd/internal/private"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+)
+
+// runPrivately leads and concludes an attempt with the job's own daemons.
+func (r *runner) runPrivately(ctx context.Context) error {
+	debug.FreeOSMemory() // the guests need what the conversion of their images has taken
+	shares := private.ForGuests(r.own.granted()).Each()
+	if r.local { // --memory may ask for more than the default
+		shares[0].MemoryBytes = private.Room(r.env.Getenv)
+	}
+	own, err := private.Open(ctx, private.Config{
+		Home: r.own.home, Name: r.own.place.Name, Job: r.id, Key: r.request.Key, Origin: r.request.Origin,
+		Restarts: r.restarts, Suspended: r.suspended, Shares: shares, Interface: r.own.device, NeedsKVM: r.own.needsKVM,
+		Getenv: r.env.Getenv, Notice: r.env.Notice,
+	})
+	switch {
+	case errors.Is(err, private.ErrDeposed): // the notes are those of its successor
+		return err
+	case err != nil && ctx.Err() != nil:
+		return r.conclude(ctx, attempt.Result{Outcome: attempt.Paused, Interrupted: true}, nil)
+	case err != nil:
+		return r.conclude(ctx, attempt.Result{}, r.countFailure(err))
+	}
+	r.own.place.Name = filepath.Base(own.Dir())
+	r.env.Notice("this job runs its own coordinator and agents, and keeps its checkpoints in %s", text.Shown(own.Dir()))
+	result, err := r.leadOwn(ctx, own)
+	saved, over := own.HasSaved(ctx), err == nil && r.isOver(result)
+	if err := own.Stop(ctx, over); err != nil {
+		return err
+	}
+	leave := func() {
+		if err := own.Leave(ctx); err != nil {
+			r.env.Notice("%v", err)
+		}
+	}
+	if over { // first the notes, because a job that is killed during the long removal must not run its command again
+		defer leave()
+	} else {
+		leave()
+		result, err = r.judgeOwn(result, err, saved)
+	}
+	return r.conclude(ctx, result, err)
+}
+
+func (r *runner) leadOwn(ctx context.Context, own *private.Site) (attempt.Result, error) {
+	held, err := hold(own.Jobs, r.id)
+	if held.site = own; err != nil {
+		return attempt.Result{}, err
+	}
+	serving, stop := own.WhileServing(ctx)
+	defer stop()
+	result, err := r.lead(serving, held)
+	if serving.Err() != nil && (err != nil || result.Outcome != attempt.Finished) {
+		err = context.Cause(serving)
+	}
+	return result, err
+}
+
+// judgeOwn has a job requeued whose own daemons have failed it, unless that is futile.
+func (r *runner) judgeOwn(result attempt.Result, err error, saved bool) (attempt.Result, error) {
+	paused := err == nil && result.Outcome == attempt.Paused
+	if paused && r.nodeFailed.Load() && !r.terminated.Load() {
+		result.Interrupted = false // the batch system knows nothing of it
+	}
+	if saved {
+		r.notePlace(true)
+		r.forgetNote(failuresNote)
+		if fault.ClassOf(err) == fault.Unavailable {
+			r.env.Notice("%v", err)
+			return attempt.Result{Outcome: attempt.Paused}, nil
+		}
+		return result, err
+	}
+	neverRan := len(r.streams) == 0 && !result.Cramped
+	if err != nil || paused && !result.Interrupted && (neverRan || r.nodeFailed.Load()) {
+		err = r.countFailure(err)
+	}
+	return result, err
+}
+
+const (
+	failuresNote = "failures.json" // the attempts since the last checkpoint that the job's daemons have failed
+	maxFailures  = 5
+)
+
+// countFailure is for an attempt that has saved nothing. It returns err, unless that would have the job requeued once
+// too often.
+func (r *runner) countFailure(err error) error {
+	if r.requeue == nil || err != nil && (!r.requeued || fault.ClassOf(err) != fault.Unavailable) {
+		return err
+	}
+	n, _ := jobstate.Load[int](r.notes, failuresNote) // the first has none
+	if n++; jobstate.Save(r.notes, failuresNote, n%maxFailures) != nil {
+		n = r.restarts%maxFailures + 1 // an outage of the file system may pass
+	}
+	if n < maxFailures {
+		return err
+	}
+	return fault.WithHint(
+		fault.New(fault.Aborted, "the job is not requeued again, because its daemons keep failing: %v",
+			cmp.Or(err, errors.New("see above"))), "its checkpoints are kept; to continue, "+r.howToContinue())
+}
