@@ -149,6 +149,9 @@ func (s *Server) Run(ctx context.Context, serve func(context.Context, *clientv3.
 	bridge := newZapBridge(s.logger)
 	streams := newGate()
 	cfg, err := s.etcdConfig(bridge, streams)
+	if err == nil {
+		err = dropUnbornLog(cfg.Dir)
+	}
 	if err != nil {
 		return fmt.Errorf("start embedded etcd: %w", err)
 	}
