@@ -1,8 +1,12 @@
 package trials
 
 import (
+	"errors"
+	"os"
+	"strconv"
 	"testing"
 
+	"fermata/experiments/labrun"
 	"fermata/protocol/injection"
 )
 
@@ -83,15 +87,35 @@ func TestFaultTable_HasEveryKind(t *testing.T) {
 // on two. The fault must do what it says and report just that, and a bystander must notice nothing. Each row begins at
 // the same checkpoint. It takes about 7 minutes.
 func TestLong_FaultTable(t *testing.T) {
+	playFaultTable(newRig(t, 2), onOneNode, onTwoNodes)
+}
+
+// TestLong_FaultTableWithoutRoot does the same in the lab of an ordinary user, who on most machines has no userfaultfd
+// either. It takes about 5 minutes.
+func TestLong_FaultTableWithoutRoot(t *testing.T) {
+	const user = 61733
 	r := newRig(t, 2)
+	r.check(errors.Join(os.Chown(r.Dir, user, user), os.Chmod(binaries, 0o755), os.Chmod(r.Fermata, 0o755)))
+	id := strconv.Itoa(user)
+	r.Prefix = []string{"unshare", "--net", "sh", "-ec", `ip link set lo up; exec "$@"`, "sh",
+		labrun.Setpriv, "--reuid", id, "--regid", id, "--clear-groups", "--pdeathsig", "INT", "--"}
+	playFaultTable(r, onTwoNodes)
+}
+
+// casting gives the other parts to guests, when g1 is struck.
+type casting struct{ name, peer, bystander string }
+
+var onOneNode, onTwoNodes = casting{"one-node", "g2", "g3"}, casting{"two-nodes", "g3", "g2"}
+
+func playFaultTable(r *rig, castings ...casting) {
 	r.start()
 	st := r.bringWitnesses()
 	booted := r.checkpoint()
 	for _, row := range faultTable {
-		for _, place := range []struct{ name, peer, bystander string }{{"one-node", "g2", "g3"}, {"two-nodes", "g3", "g2"}} {
-			t.Run(row.name+"/"+place.name, func(t *testing.T) {
+		for _, c := range castings {
+			r.Run(row.name+"/"+c.name, func(t *testing.T) {
 				s := &scene{T: t, stage: st, row: row}
-				s.play(booted.ID, "g1", place.peer, place.bystander)
+				s.play(booted.ID, "g1", c.peer, c.bystander)
 			})
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
+
+	"fermata/experiments/internal/world"
 )
 
 var (
@@ -16,8 +18,9 @@ var (
 
 // TestLong_TutorialOfACampaign follows docs/tutorial-campaign.md. It takes about 4 minutes.
 func TestLong_TutorialOfACampaign(t *testing.T) {
-	term, _ := newContainerTerminal(t, 1)
-	image, checkpoint := term.debianImage(), ""
+	w := newWorkstation(t, world.Config{})
+	term := w.login(alice)
+	image, checkpoint := w.install(term.debianImage()), ""
 	term.fillIn = func(text string) string {
 		return elided.ReplaceAllLiteralString(pulled.ReplaceAllLiteralString(text, image), checkpoint)
 	}
@@ -38,6 +41,8 @@ func TestLong_TutorialOfACampaign(t *testing.T) {
 			term.wantIn(out, `^2 +power cut +pass +1 of 1 `, `^1 +pause +pass +1 of 1 `)
 		},
 	})
+	term.wantNothingLeft()
+	term.run("fermata lab start")
 	term.wantNoClusters()
 	term.wantIn(term.run("fermata checkpoints list -o json"), `"checkpoints": \[\]`)
 }

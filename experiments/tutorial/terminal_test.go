@@ -24,6 +24,7 @@ type terminal struct {
 	*testing.T
 	dir     string
 	env     []string
+	enter   func() []string          // returns the command that runs a shell as its user; nil: the shell is root's
 	prelude string                   // commands that the shell runs before each line
 	fillIn  func(text string) string // adapts a page's command or file, as its reader would; nil: none needs that
 }
@@ -47,7 +48,11 @@ func (t terminal) runFor(status int, line string) string {
 	ctx, cancel := context.WithTimeout(t.Context(), commandBudget)
 	defer cancel()
 	var stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, "bash", "-euo", "pipefail", "-c", t.prelude+line)
+	words := []string{"bash", "-euo", "pipefail", "-c", t.prelude + line}
+	if t.enter != nil {
+		words = append(t.enter(), words...)
+	}
+	cmd := exec.CommandContext(ctx, words[0], words[1:]...)
 	cmd.Dir, cmd.Env, cmd.Stderr = t.dir, t.env, &stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
@@ -74,31 +79,24 @@ func (t terminal) wantNoClusters() {
 	t.wantIn(t.run("fermata cluster list -o json"), `"clusters": \[\]`)
 }
 
-// newTerminal starts a lab, and returns a terminal in an empty directory.
-func newTerminal(t *testing.T, nodes int, change func(*labrun.Lab)) (terminal, *labrun.Scratch) {
+// newRootTerminal starts root's lab with two nodes. It returns a terminal in an empty directory, with a kernel and an
+// init for containers.
+func newRootTerminal(t *testing.T) (terminal, *labrun.Scratch) {
+	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.Tools)
 	term := terminal{T: t, dir: t.TempDir()}
-	lab, err := labrun.NewScratchOf(t.Context(), "", "tutorial", nodes, change)
+	lab, err := labrun.NewScratch(t.Context(), "", "tutorial", 2)
 	term.check(err)
 	t.Cleanup(func() {
 		if t.Failed() {
-			console, _ := lab.Console(context.Background(), "sim", "g1", 0) // the guest may not exist
-			t.Logf("%s\nconsole of g1:\n%s", lab.Logs(), console[max(0, len(console)-4096):])
+			t.Log(lab.Logs())
 		}
 		term.check(lab.End())
 	})
-	term.env = []string{
-		"PATH=" + filepath.Dir(lab.Fermata) + ":" + os.Getenv("PATH"), "FERMATA_LAB=" + lab.Dir, "HOME=" + term.dir,
-	}
-	return term, lab
-}
-
-// newContainerTerminal is newTerminal with a kernel and an init for containers.
-func newContainerTerminal(t *testing.T, nodes int) (terminal, *labrun.Scratch) {
-	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.Tools)
-	term, lab := newTerminal(t, nodes, func(*labrun.Lab) {})
 	kernel, err := containers.Provide(t.Context(), lab.Fermata, mustrun.GuestDir(t))
 	term.check(err)
-	term.env = append(term.env, kernel)
+	term.env = []string{
+		"PATH=" + filepath.Dir(lab.Fermata) + ":" + os.Getenv("PATH"), "FERMATA_LAB=" + lab.Dir, "HOME=" + term.dir, kernel,
+	}
 	return term, lab
 }
 

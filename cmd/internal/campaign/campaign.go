@@ -79,7 +79,10 @@ func (o operator) call(ctx context.Context, do string, f *scenario.File, work fu
 		return verb.Attempt(do, app.Cause(ctx, err))
 	}
 	m := newMeter(o.Env, o.Progress)
-	err = work(engine.Config{Operator: conn, File: f, Env: o.hostEnv(), Observer: m, Resolve: o.resolve})
+	err = work(engine.Config{
+		Operator: conn, File: f, Env: o.hostEnv(), Observer: m, Resolve: o.resolve,
+		Adapt: func(s *spec.Spec) { control.AllowLongPauses(o.Operator, s) },
+	})
 	m.close()
 	if err != nil && errors.Is(context.Cause(ctx), app.ErrInterrupted) {
 		if errors.Is(err, trial.ErrNotCleared) {

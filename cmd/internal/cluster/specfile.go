@@ -12,6 +12,7 @@ import (
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/container"
 	"fermata/cmd/internal/container/plan"
+	"fermata/cmd/internal/lab/control"
 	"fermata/coordinator/spec"
 	"fermata/protocol/fault"
 	"fermata/protocol/typed"
@@ -54,6 +55,7 @@ func (o *operator) toSend(ctx context.Context, s *spec.Spec) ([]byte, error) {
 	if _, err := container.Resolve(ctx, o.Operator, s, plan.Service); err != nil {
 		return nil, app.Cause(ctx, err)
 	}
+	control.AllowLongPauses(o.Operator, s)
 	return s.Encode()
 }
 

@@ -40,6 +40,8 @@ type Config struct {
 	Observer Observer
 	// Resolve turns the containers of a specification into guests, and returns the paths of their kernels.
 	Resolve func(context.Context, *spec.Spec) (kernels []string, _ error)
+	// Adapt fits the specification to the installation. It may be nil.
+	Adapt func(*spec.Spec)
 }
 
 func (c Config) stage(cluster string, guests, networks []string) trial.Stage {
@@ -124,6 +126,9 @@ func (e *Engine) boot(ctx context.Context) error {
 			return err
 		}
 		maps.Copy(marks, origin.OfFiles(ctx, kernels))
+	}
+	if e.Adapt != nil {
+		e.Adapt(s)
 	}
 	s.Rename(state.Cluster)
 	s.Policies.Inherit(spec.Policies{}) // a recovery would undo faults, and a retention would delete the checkpoint
