@@ -13,7 +13,7 @@ import (
 
 // TestLong_TutorialOfAJob follows docs/tutorial-job.md. It takes about 3 minutes, in which the job mostly sleeps.
 func TestLong_TutorialOfAJob(t *testing.T) {
-	term, lab := newRootTerminal(t)
+	term, lab := newContainerTerminal(t, 2)
 	guestDir, err := filepath.Abs(mustrun.GuestDir(t))
 	term.check(err)
 	term.check(os.Chmod(filepath.Dir(lab.Dir), 0o755)) // like /tmp, above the page's lab

@@ -107,8 +107,8 @@ func TestOwnLab(t *testing.T) {
 		`--bridge needs root`, `--fabric-plaintext needs root`, `--coordinators needs root`)
 }
 
-// TestLong_OwnLab follows docs/lab.md. Then it tries two users, a killed lab, a reboot, a directory that is too deep for
-// a socket, NAT and a stored image. It takes about 2 minutes.
+// TestLong_OwnLab follows docs/lab.md. Then it tries two users, a killed lab, a reboot, a directory that is too deep
+// for a socket, NAT and a stored image. It takes about 2 minutes.
 func TestLong_OwnLab(t *testing.T) {
 	served := t.TempDir()
 	terminal{T: t}.check(os.WriteFile(served+"/page", []byte("outside\n"), 0o644))
@@ -136,7 +136,7 @@ func TestLong_OwnLab(t *testing.T) {
 		END`)
 	b.wantIn(b.run("fermata exec box -- 'wget -qO- http://mirror.test/page | tee /dev/shm/state; head -n1 /dev/vdc'"),
 		`outside$`, `data$`)
-	b.runFor(1, "fermata exec box/g1 -- wget -T 3 -qO- http://"+world.Host+"/page")
+	b.runFor(1, "fermata exec box/g1 -- wget -qO- http://"+world.Host+"/page")
 	b.run("fermata checkpoint box")
 	a.follow(strings.Split(contents(t, "../../docs/lab.md"), "\n## A lab in the foreground\n")[0], map[string]func(string){
 		"fermata lab status": func(out string) { a.wantIn(out, `^state: +running$`, `^active clusters: +box$`) },

@@ -50,8 +50,8 @@ func clusterKeys(t terminal) string {
 // bootAgain boots the saved image from a larger disk. Its cloud-init has run before, with the old keys.
 func bootAgain(t terminal, old string) {
 	mustrun.Need(t, mustrun.OVMF)
-	t.check(os.WriteFile(filepath.Join(t.dir, "old"), []byte(old), 0o644))
-	t.check(os.WriteFile(filepath.Join(t.dir, "data"), []byte(strings.ReplaceAll(ownData, "\n", "\r\n")), 0o644))
+	t.check(os.WriteFile(filepath.Join(t.dir, "old"), []byte(old), 0o600))
+	t.check(os.WriteFile(filepath.Join(t.dir, "data"), []byte(strings.ReplaceAll(ownData, "\n", "\r\n")), 0o600))
 	t.run("iconv -f UTF-8 -t UTF-16 data >user-data")
 	t.run("fermata up sim --image solver --memory 512MiB --firmware uefi --user staff --user-data user-data " +
 		"--disk-size 4GiB")

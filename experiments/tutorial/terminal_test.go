@@ -79,24 +79,31 @@ func (t terminal) wantNoClusters() {
 	t.wantIn(t.run("fermata cluster list -o json"), `"clusters": \[\]`)
 }
 
-// newRootTerminal starts root's lab with two nodes. It returns a terminal in an empty directory, with a kernel and an
-// init for containers.
-func newRootTerminal(t *testing.T) (terminal, *labrun.Scratch) {
-	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.Tools)
+// newTerminal starts root's lab, and returns a terminal in an empty directory.
+func newTerminal(t *testing.T, nodes int, change func(*labrun.Lab)) (terminal, *labrun.Scratch) {
 	term := terminal{T: t, dir: t.TempDir()}
-	lab, err := labrun.NewScratch(t.Context(), "", "tutorial", 2)
+	lab, err := labrun.NewScratchOf(t.Context(), "", "tutorial", nodes, change)
 	term.check(err)
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Log(lab.Logs())
+			console, _ := lab.Console(context.Background(), "sim", "g1", 0) // the guest may not exist
+			t.Logf("%s\nconsole of g1:\n%s", lab.Logs(), console[max(0, len(console)-4096):])
 		}
 		term.check(lab.End())
 	})
+	term.env = []string{
+		"PATH=" + filepath.Dir(lab.Fermata) + ":" + os.Getenv("PATH"), "FERMATA_LAB=" + lab.Dir, "HOME=" + term.dir,
+	}
+	return term, lab
+}
+
+// newContainerTerminal is newTerminal with a kernel and an init for containers.
+func newContainerTerminal(t *testing.T, nodes int) (terminal, *labrun.Scratch) {
+	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.Tools)
+	term, lab := newTerminal(t, nodes, func(*labrun.Lab) {})
 	kernel, err := containers.Provide(t.Context(), lab.Fermata, mustrun.GuestDir(t))
 	term.check(err)
-	term.env = []string{
-		"PATH=" + filepath.Dir(lab.Fermata) + ":" + os.Getenv("PATH"), "FERMATA_LAB=" + lab.Dir, "HOME=" + term.dir, kernel,
-	}
+	term.env = append(term.env, kernel)
 	return term, lab
 }
 

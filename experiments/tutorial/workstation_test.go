@@ -2,7 +2,6 @@ package tutorial
 
 import (
 	"bufio"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -32,10 +31,9 @@ type workstation struct {
 	kernel *exec.Cmd // holds the namespaces
 }
 
-// bootScript is the workstation's first process, which also collects orphans. OpenSSH wants to know its user's name.
+// bootScript is the workstation's first process, which also collects orphans.
 const bootScript = `mount -t tmpfs -o mode=1777 shm /dev/shm
 [ ! -d /etc/fermata ] || mount -t tmpfs etc /etc/fermata
-mount --bind "$0/passwd" /etc/passwd
 echo ready
 sleep infinity & wait`
 
@@ -52,8 +50,7 @@ func newWorkstation(t *testing.T, outside world.Config) *workstation {
 	check(err)
 	w.install(filepath.Join(mustrun.GuestDir(t), "vmlinuz"))
 	w.install(filepath.Join(mustrun.GuestDir(t), "modules"))
-	check(os.WriteFile(site+"/passwd", fmt.Appendf(nil, "root:x:0:0::/:/bin/sh\nalice:x:%[1]d:%[1]d::/:/bin/sh\n", alice), 0))
-	_, err = deb.Output(t.Context(), site, "chmod", "a+rX", "passwd", "fermata", "fermata-init")
+	_, err = deb.Output(t.Context(), site, "chmod", "a+rX", "fermata", "fermata-init")
 	check(err)
 	if outside.Dir == "" {
 		outside.Dir = t.TempDir()
@@ -77,7 +74,7 @@ func (w *workstation) install(path string) string {
 func (w *workstation) boot() {
 	check := terminal{T: w.T}.check
 	line := slices.Concat([]string{labrun.Setpriv, "--pdeathsig", "KILL", "--"}, w.world.Prefix(),
-		[]string{"unshare", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", bootScript, w.site})
+		[]string{"unshare", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", bootScript})
 	w.kernel = exec.Command(line[0], line[1:]...)
 	w.kernel.Stderr = os.Stderr
 	said, err := w.kernel.StdoutPipe()
@@ -121,7 +118,8 @@ func (w *workstation) login(uid int) terminal {
 }
 
 // daemons is a command that lists the user's processes of Fermata and QEMU.
-const daemons = `for p in /proc/[0-9]*; do [ ! -O $p ] || readlink $p/exe || true; done | { grep -e fermata -e qemu || true; }`
+const daemons = `for p in /proc/[0-9]*; do [ ! -O $p ] || readlink $p/exe || true; done |
+	{ grep -e fermata -e qemu || true; }`
 
 // wantNoProcess waits for the end of the user's lab.
 func (t terminal) wantNoProcess() {

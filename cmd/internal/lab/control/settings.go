@@ -14,8 +14,8 @@ import (
 	"fermata/protocol/text"
 )
 
-// settings are the flags of "lab start". The lab keeps them, because any command may have to start it again. Zero stands
-// for the default.
+// settings are the flags of "lab start". The lab keeps them, because any command may have to start it again. Zero
+// stands for the default.
 type settings struct {
 	Nodes          int      `json:"nodes,omitempty"`
 	NodeMemoryMiB  int64    `json:"node_memory_mib,omitempty"`
