@@ -35,6 +35,9 @@ func TestMain(m *testing.M) {
 	if os.Getenv(playProgram) != "" {
 		os.Exit(app.Main(run, os.Args[1:], os.Stdout, os.Stderr))
 	}
+	if os.Geteuid() != 0 { // no test may use or start the lab of the user who runs it
+		_ = os.Setenv("FERMATA_PRIVATE_DIR", "/dev/null/fermata") // the name is valid
+	}
 	goleak.VerifyTestMain(m)
 }
 

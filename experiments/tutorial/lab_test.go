@@ -63,6 +63,8 @@ func TestOwnLab(t *testing.T) {
 	term.refused(fault.Unavailable, "FERMATA_COORDINATOR=unix:$HOME/dead fermata restart box --plaintext")
 	term.refused(fault.Invalid, "FERMATA_CERTS=$HOME fermata restart box", `no coordinator: .*operator.yaml$`)
 	term.refused(fault.Invalid, "fermata lab start --nodes 101", `--nodes 101: want 1 to 100`)
+	term.refused(fault.Denied, "echo '{name: b, networks: [{name: wan, uplink: office}], guests: [{name: g, "+
+		"memory: 128MiB, container: {image: $IMAGE}}]}' | fermata up -f -", `network wan needs the bridge office`)
 	term.wantIn(term.run("ls -A"), `\A\z`)
 	w.login(0).refused(fault.Invalid, "fermata restart box", `no coordinator: .*operator.yaml$`)
 
@@ -182,7 +184,8 @@ func TestLong_OwnLab(t *testing.T) {
 
 	// A lab in the foreground runs beside that in the background.
 	a.lab("start")
-	a.wantIn(a.run(`fermata lab --dir lab --metrics 2>said & until grep -q "is running" said; do kill -0 $!; sleep 0.1; done
+	a.wantIn(a.run(`fermata lab --dir lab --metrics 2>said &
+		until grep -q "is running" said; do kill -0 $!; sleep 0.1; done
 		fermata node list --lab lab; kill $!; wait $!; cat said lab/prometheus.yml`),
 		`^n2 +alive`, `web page is at http://127`, `- 127\.0\.0\.1:\d+$`)
 	a.wantIn(a.run("fermata cluster list; fermata lab stop"), `^box `)

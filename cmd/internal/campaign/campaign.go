@@ -81,7 +81,7 @@ func (o operator) call(ctx context.Context, do string, f *scenario.File, work fu
 	m := newMeter(o.Env, o.Progress)
 	err = work(engine.Config{
 		Operator: conn, File: f, Env: o.hostEnv(), Observer: m, Resolve: o.resolve,
-		Adapt: func(s *spec.Spec) { control.AllowLongPauses(o.Operator, s) },
+		Adapt: func(s *spec.Spec) error { return control.Fit(o.Operator, s) },
 	})
 	m.close()
 	if err != nil && errors.Is(context.Cause(ctx), app.ErrInterrupted) {

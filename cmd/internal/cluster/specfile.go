@@ -52,10 +52,12 @@ func ReadSpec(env *app.Env, file string, allocation func() spec.Allocation) (_ *
 
 // toSend returns the canonical form of an operator's specification, in which containers have become guests.
 func (o *operator) toSend(ctx context.Context, s *spec.Spec) ([]byte, error) {
+	if err := control.Fit(o.Operator, s); err != nil {
+		return nil, err
+	}
 	if _, err := container.Resolve(ctx, o.Operator, s, plan.Service); err != nil {
 		return nil, app.Cause(ctx, err)
 	}
-	control.AllowLongPauses(o.Operator, s)
 	return s.Encode()
 }
 

@@ -41,7 +41,7 @@ type Config struct {
 	// Resolve turns the containers of a specification into guests, and returns the paths of their kernels.
 	Resolve func(context.Context, *spec.Spec) (kernels []string, _ error)
 	// Adapt fits the specification to the installation. It may be nil.
-	Adapt func(*spec.Spec)
+	Adapt func(*spec.Spec) error
 }
 
 func (c Config) stage(cluster string, guests, networks []string) trial.Stage {
@@ -128,7 +128,9 @@ func (e *Engine) boot(ctx context.Context) error {
 		maps.Copy(marks, origin.OfFiles(ctx, kernels))
 	}
 	if e.Adapt != nil {
-		e.Adapt(s)
+		if err := e.Adapt(s); err != nil {
+			return err
+		}
 	}
 	s.Rename(state.Cluster)
 	s.Policies.Inherit(spec.Policies{}) // a recovery would undo faults, and a retention would delete the checkpoint
