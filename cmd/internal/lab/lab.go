@@ -31,6 +31,7 @@ import (
 	"fermata/cmd/internal/lab/labnet"
 	"fermata/imageio/repository"
 	"fermata/imageio/seal"
+	"fermata/internal/softlimit"
 	"fermata/nodeagent"
 	"fermata/nodeagent/lifecycle"
 	"fermata/protocol/fault"
@@ -233,7 +234,8 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	run := l.runPrivileged
 	if cfg.Rootless {
 		run = l.runRootless
-		unix.Umask(0o077) // the daemons inherit it
+		unix.Umask(0o077) // the daemons inherit it, and the limits
+		softlimit.Lift()
 		if err := makePrivate(cfg.Dir, "the lab's directory"); err != nil {
 			return err
 		}

@@ -8,6 +8,7 @@ import (
 	"fermata/coordinator/spec"
 	"fermata/protocol/fault"
 	"fermata/vmm/uffd"
+	"fermata/vmm/yama"
 )
 
 // The budgets that a specification has by default, and the longest that it may have.
@@ -30,10 +31,15 @@ func Fit(op *verb.Operator, s *spec.Spec) error {
 	}
 	// Without userfaultfd, memory that exceeds the room for copies is stored in the pause. The user would learn only at
 	// the first checkpoint that this takes too long, and could not change the budgets without losing the guests.
-	if p := &s.Policies; p.PauseBudget == defaultPause && uffd.ProbeShared() != nil && uffd.ProbeAnonymous() != nil {
+	if p := &s.Policies; p.PauseBudget == defaultPause && !capturesLive() {
 		if p.PauseBudget = longest; p.SkewBudget == defaultSkew {
 			p.SkewBudget = longest
 		}
 	}
 	return nil
+}
+
+// capturesLive reports whether this user's agents can store memory while guests run.
+func capturesLive() bool {
+	return yama.Obstacle() == nil && (uffd.ProbeShared() == nil || uffd.ProbeAnonymous() == nil)
 }
