@@ -10,6 +10,8 @@ import (
 	"fermata/cmd/internal/attempt"
 	"fermata/cmd/internal/jobstate"
 	"fermata/cmd/internal/private"
+	"fermata/cmd/internal/rootless"
+	"fermata/internal/softlimit"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 )
@@ -17,6 +19,7 @@ import (
 // runPrivately leads and concludes an attempt with the job's own daemons.
 func (r *runner) runPrivately(ctx context.Context) error {
 	debug.FreeOSMemory() // the guests need what the conversion of their images has taken
+	softlimit.Lift()     // for etcd; the command has its limits by now
 	shares := private.ForGuests(r.own.granted()).Each()
 	if r.local { // --memory may ask for more than the default
 		shares[0].MemoryBytes = private.Room(r.env.Getenv)
@@ -36,6 +39,7 @@ func (r *runner) runPrivately(ctx context.Context) error {
 	}
 	r.own.place.Name = filepath.Base(own.Dir())
 	r.env.Notice("this job runs its own coordinator and agents, and keeps its checkpoints in %s", text.Shown(own.Dir()))
+	r.nameLacks()
 	result, err := r.leadOwn(ctx, own)
 	saved, over := own.HasSaved(ctx), err == nil && r.isOver(result)
 	if err := own.Stop(ctx, over); err != nil {
@@ -53,6 +57,20 @@ func (r *runner) runPrivately(ctx context.Context) error {
 		result, err = r.judgeOwn(result, err, saved)
 	}
 	return r.conclude(ctx, result, err)
+}
+
+// nameLacks says once what this node withholds from the job.
+func (r *runner) nameLacks() {
+	if r.requeued {
+		return
+	}
+	if !rootless.CapturesLive() {
+		r.env.Notice("the guests will stand still while checkpoints read their memory; " +
+			"fermata doctor says what would shorten that")
+	}
+	for _, limit := range softlimit.Hard() {
+		r.env.Notice("a hard limit may end the guests, or make checkpoints fail: %s", limit)
+	}
 }
 
 func (r *runner) leadOwn(ctx context.Context, own *private.Site) (attempt.Result, error) {

@@ -7,7 +7,6 @@ import (
 	"os"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -158,20 +157,4 @@ func (r *runner) accelerate(s *spec.Spec) error {
 		return nil
 	}
 	return rootless.NeedKVM()
-}
-
-// allowLongPauses raises the budgets of a job with its own daemons, unless its specification has chosen others. Without
-// userfaultfd, the memory that exceeds the agent's room for copies is stored in the pause, and the usual budget would
-// refuse every checkpoint of a large guest.
-func (r *runner) allowLongPauses(s *spec.Spec) error {
-	if r.own.home == "" {
-		return nil
-	}
-	usual, err := spec.Stored("usual", []byte("{name: usual, guests: [{name: g, memory: 1GiB, kernel: /k}]}"))
-	if p := &s.Policies; err == nil && p.PauseBudget == usual.Policies.PauseBudget {
-		if p.PauseBudget = time.Hour; p.SkewBudget == usual.Policies.SkewBudget {
-			p.SkewBudget = time.Hour
-		}
-	}
-	return err
 }

@@ -19,6 +19,7 @@ import (
 	"fermata/cmd/internal/cluster"
 	"fermata/cmd/internal/jobscript"
 	"fermata/cmd/internal/jobstate"
+	"fermata/cmd/internal/rootless"
 	"fermata/cmd/internal/transcript"
 	"fermata/cmd/internal/verb"
 	"fermata/coordinator/spec"
@@ -154,10 +155,13 @@ func (r *runner) prepare(ctx context.Context) (err error) {
 		s, err = r.containerSpec()
 	}
 	if err == nil {
-		err = errors.Join(r.accelerate(s), r.allowLongPauses(s))
+		err = r.accelerate(s)
 	}
 	if err != nil {
 		return err
+	}
+	if r.own.home != "" { // any node of any attempt may lack userfaultfd
+		rootless.AllowLongPauses(s)
 	}
 	if !s.HasContainers() {
 		r.request.SpecYaml, err = s.Encode()

@@ -167,7 +167,7 @@ func (s agentSettings) run(ctx context.Context, log io.Writer) error {
 		Name: s.Name, StateDir: s.StateDir, MemoryDir: s.MemoryDir, Jobs: s.Jobs, Identity: id,
 		Repository: repository.Config{Dir: s.Repository, Direct: true, Workers: workers},
 		Listen:     s.Listen, FabricListen: s.FabricListen, Coordinators: []string{s.Coordinator},
-		MemoryBytes: int64(s.MemoryBytes), CaptureBytes: copies, AgentBytes: copies + framesAndIndexBytes,
+		MemoryBytes: int64(s.MemoryBytes), CaptureBytes: copies, AgentBytes: copies + int64(indexBeside(s.MemoryBytes)),
 		AllowedPaths: []string{"/", s.Cache}, // it can open only what the user can
 		Cgroup:       lifecycle.NoCgroup, Mortal: true, DestroyOn: context.Canceled,
 		Version: app.Version(), Logger: hclog.New(&hclog.LoggerOptions{Name: "agent", Output: log}),

@@ -132,7 +132,7 @@ func TestLead_AdmitsOneProcessOfAJob(t *testing.T) {
 
 func TestForGuests_LeavesRoomForTheDaemons(t *testing.T) {
 	const mib = 1 << 20
-	for have, want := range map[uint64]uint64{0: 0, 100 * mib: mib, 1024 * mib: 760 * mib, 16384 * mib: 15160 * mib} {
+	for have, want := range map[uint64]uint64{0: 0, 100 * mib: mib, 1024 * mib: 740 * mib, 16384 * mib: 14833 * mib} {
 		got := ForGuests(allocation.Of([]allocation.Share{{CPUs: 2, MemoryBytes: have}})).MemoryBytes
 		if got != want || have > want+daemonBytes && got+daemonBytes+copiesBeside(got) > have {
 			t.Errorf("of %d MiB, guests get %d, want %d", have/mib, got/mib, want/mib)

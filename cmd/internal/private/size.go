@@ -16,10 +16,10 @@ import (
 
 // The memory of a job's daemons counts against the job.
 const (
-	daemonBytes         = 200 << 20 // on one node, without copies of guests' memory
-	framesAndIndexBytes = 64 << 20  // the part of that which the agent divides
-	leastCopyBytes      = 32 << 20
-	unknownCopyBytes    = 256 << 20
+	daemonBytes      = 200 << 20 // on one node, without copies of guests' memory
+	indexShare       = 50        // the indexes of checkpoints and of restarts grow with the guests
+	leastCopyBytes   = 32 << 20
+	unknownCopyBytes = 256 << 20
 )
 
 // copiesBeside returns the memory for copies of pages, beside so much for guests. That is 0 if it is unknown.
@@ -30,12 +30,17 @@ func copiesBeside(guests uint64) uint64 {
 	return max(guests/16, leastCopyBytes) &^ (1<<20 - 1)
 }
 
+// indexBeside bounds the frames in flight and the index of stored pages, which each get a half. The index takes 1 % of
+// the pages. If it lacked some, each attempt would store those again.
+func indexBeside(guests uint64) uint64 { return max(guests/32, 64<<20) }
+
 // ForGuests returns what the daemons leave of a job's allocation.
 func ForGuests(j allocation.Job) allocation.Job {
 	shares := j.Each()
 	for i, s := range shares {
 		if s.MemoryBytes > 0 {
-			left := s.MemoryBytes - min(s.MemoryBytes, daemonBytes+copiesBeside(s.MemoryBytes))
+			indexes := s.MemoryBytes / indexShare &^ (1<<20 - 1)
+			left := s.MemoryBytes - min(s.MemoryBytes, daemonBytes+copiesBeside(s.MemoryBytes)+indexes)
 			shares[i].MemoryBytes = max(left, 1<<20) // 0 would mean unknown
 		}
 	}
