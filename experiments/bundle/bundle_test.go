@@ -103,7 +103,8 @@ func checkLicences(t *testing.T, top string) {
 func checkQEMU(t *testing.T, top string) {
 	const host = "/usr/lib/x86_64-linux-gnu"
 	qemu := exec.CommandContext(t.Context(), filepath.Join(top, bundled.Dir, string(bundled.QEMU)),
-		"-accel", "tcg", "-machine", "q35", "-nodefaults", "-device", "VGA", "-display", "none", "-qmp", "stdio")
+		"-accel", "tcg", "-machine", "q35", "-nodefaults", "-device", "VGA", "-device", "e1000", "-display", "none",
+		"-qmp", "stdio")
 	qemu.Env = []string{
 		"LD_LIBRARY_PATH=" + host, "LD_PRELOAD=" + host + "/libutil.so.1", "QEMU_MODULE_DIR=" + host + "/qemu",
 	}

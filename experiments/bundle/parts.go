@@ -85,7 +85,7 @@ func (b *builder) addLinked(paths []string) error {
 	return err
 }
 
-// data has patterns of Debian's files, and their directories in the bundle. No network card of ours has a boot ROM.
+// data has patterns of Debian's files, and their directories in the bundle.
 var data = []struct {
 	pattern string
 	dir     bundled.Part
@@ -97,6 +97,7 @@ var data = []struct {
 	{"usr/share/qemu/linuxboot*.bin", "firmware"},
 	{"usr/share/qemu/multiboot*.bin", "firmware"},
 	{"usr/share/qemu/pvh.bin", "firmware"},
+	{"usr/lib/ipxe/qemu/*.rom", "firmware"},
 	{"usr/share/OVMF/OVMF_CODE_4M.fd", bundled.UEFI},
 	{"usr/share/OVMF/OVMF_VARS_4M.fd", bundled.UEFI},
 }
