@@ -33,10 +33,15 @@ func (p Part) Path() string {
 	}
 	bin := filepath.Dir(self)
 	dir := filepath.Join(bin, "..", Dir)
-	// Above a program in /tmp/bin, anybody could have made the directory.
 	owner, known := ownerOf(bin)
-	if other, exists := ownerOf(dir); filepath.Base(bin) != "bin" || !known || !exists || other != owner {
+	if filepath.Base(bin) != "bin" || !known {
 		return ""
+	}
+	// Above a program in /tmp/bin, anybody could have made these directories, or links in their place.
+	for on := dir; on != filepath.Dir(bin); on = filepath.Dir(on) {
+		if other, exists := ownerOf(on); !exists || other != owner {
+			return ""
+		}
 	}
 	return filepath.Join(dir, string(p))
 }

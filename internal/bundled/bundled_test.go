@@ -80,3 +80,9 @@ func TestPath_IgnoresThePartsOfAnotherUser(t *testing.T) {
 	must(t, os.Chown(filepath.Join(top, bundled.Dir), 4711, 4711))
 	finds(t, top+"/bin/fermata", "")
 }
+
+func TestPath_FollowsNoLinkThatAnotherUserCouldHaveMade(t *testing.T) {
+	top := newBundle(t)
+	must(t, errors.Join(os.Rename(top+"/lib", top+"/elsewhere"), os.Symlink("elsewhere", top+"/lib")))
+	finds(t, top+"/bin/fermata", "")
+}
