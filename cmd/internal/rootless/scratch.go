@@ -108,7 +108,7 @@ func (s *Scratch) Close(ctx context.Context) (err error) {
 	return err
 }
 
-// all returns what looks like this user's directories, in these places and in the usual ones.
+// all returns this user's directories, in these places and in the usual ones.
 func (p Places) all() (dirs []string) {
 	for _, place := range slices.Compact([]string{p.Memory, p.Disk, "/tmp", "/var/tmp"}) {
 		if kindOf(place) == shared { // another machine may have the lock
@@ -118,6 +118,10 @@ func (p Places) all() (dirs []string) {
 		for _, e := range entries {
 			if strings.HasPrefix(e.Name(), prefix()) {
 				dir := filepath.Join(place, e.Name())
+				var st unix.Stat_t
+				if unix.Lstat(dir, &st) != nil || !isPrivate(st) {
+					continue
+				}
 				disk, err := os.Readlink(filepath.Join(dir, diskLink))
 				if dirs = append(dirs, dir); err == nil && filepath.Base(disk) == e.Name() {
 					dirs = append(dirs, disk)

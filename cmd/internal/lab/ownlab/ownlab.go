@@ -89,6 +89,7 @@ func (l Lab) Look() (_ State, pid int, _ error) {
 	if lock.Type == unix.F_UNLCK {
 		return Stopped, 0, nil
 	}
+	lock.Pid = max(lock.Pid, -lock.Pid) // the kernel's client of CephFS negates it (fs/ceph/locks.c)
 	// The sign of a killed lab stays until the next one has its lock, but names another process.
 	if said, _ := os.ReadFile(l.sign()); string(said) != fmt.Sprintln(lock.Pid) {
 		return Changing, int(lock.Pid), nil
