@@ -39,6 +39,7 @@ func (r *runner) planSite(ctx context.Context) (err error) {
 	if r.apptainer != nil && !slices.ContainsFunc(binds, func(b share.Bind) bool { return b.Holds(s.HostDir) }) {
 		binds = slices.Insert(binds, 0, share.Bind{Source: s.HostDir, At: s.HostDir})
 	}
+	s.bound = binds
 	s.Site, err = share.Compose(binds)
 	return err
 }

@@ -80,7 +80,9 @@ func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, err
 			if s == syscall.SIGTERM {
 				r.terminated.Store(true)
 			}
-			if warningOf(s) == attempt.Terminate {
+			if w := warningOf(s); w == attempt.Walltime && r.atWalltime == atIgnore {
+				r.script.Stdin.Signalled()
+			} else if w != attempt.Continued {
 				r.script.Stdin.Doubt()
 			}
 			warn(warningOf(s))

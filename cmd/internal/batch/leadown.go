@@ -6,6 +6,8 @@ import (
 	"errors"
 	"path/filepath"
 	"runtime/debug"
+	"sync"
+	"time"
 
 	"fermata/cmd/internal/attempt"
 	"fermata/cmd/internal/jobstate"
@@ -14,6 +16,7 @@ import (
 	"fermata/internal/softlimit"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
+	"fermata/protocol/wait"
 )
 
 // runPrivately leads and concludes an attempt with the job's own daemons.
@@ -79,7 +82,15 @@ func (r *runner) leadOwn(ctx context.Context, own *private.Site) (attempt.Result
 		return attempt.Result{}, err
 	}
 	serving, stop := own.WhileServing(ctx)
+	var noting sync.WaitGroup
+	defer noting.Wait()
 	defer stop()
+	saved := place{Home: []byte(r.own.home), Name: r.own.place.Name, Saved: true}
+	noting.Go(func() { // at once, because the attempt may be killed
+		if wait.Until(serving, time.Second, func() (bool, error) { return own.HasSaved(serving), nil }) == nil {
+			_ = jobstate.Save(r.notes, privateNote, saved) // the end of the attempt tries again
+		}
+	})
 	result, err := r.lead(serving, held)
 	if serving.Err() != nil && (err != nil || result.Outcome != attempt.Finished) {
 		err = context.Cause(serving)

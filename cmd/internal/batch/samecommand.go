@@ -6,11 +6,13 @@ import (
 	"io"
 	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"fermata/cmd/internal/jobstate"
 	"fermata/cmd/internal/results"
+	"fermata/cmd/internal/share"
 	"fermata/cmd/internal/surroundings"
 	"fermata/protocol/fault"
 )
@@ -51,6 +53,29 @@ func digestOfFile(path string) string {
 	return fmt.Sprint(info.Size(), " ", info.ModTime().UnixNano())
 }
 
+// namedFiles returns the paths on this machine of the files that a command may name, also within a word such as
+// --input=FILE or a line for a shell, and the sources of its binds. dir is where it starts.
+func namedFiles(command []string, dir string, binds []share.Bind) (paths []string) {
+	separates := func(c rune) bool { return strings.ContainsRune(" \t\n=,;&|<>()'\"", c) }
+	for _, word := range command {
+		for _, name := range append(strings.FieldsFunc(word, separates), word) {
+			if !filepath.IsAbs(name) {
+				name = filepath.Join(dir, name)
+			}
+			for _, b := range binds {
+				if below, inside := share.Below(b.At, filepath.Clean(name)); inside {
+					paths = append(paths, filepath.Join(b.Source, below))
+				}
+			}
+		}
+	}
+	for _, b := range binds {
+		paths = append(paths, b.Source)
+	}
+	slices.Sort(paths)
+	return slices.Compact(paths)
+}
+
 // given returns what this run has. Of the files that its command line names, it takes those in files, or all if that is
 // nil, because the others may be results.
 func (r *runner) given(files given) given {
@@ -62,9 +87,9 @@ func (r *runner) given(files given) given {
 			}
 		}
 	}
-	for _, word := range s.Command {
-		if name := fmt.Sprintf("%+q", word); files == nil || files[name] != "" {
-			g[name] = digestOfFile(word)
+	for _, path := range namedFiles(s.Command, string(s.Surroundings.Dir), s.bound) {
+		if name := fmt.Sprintf("%+q", path); files == nil || files[name] != "" {
+			g[name] = digestOfFile(path)
 		}
 	}
 	g["the image"] = fmt.Sprintf("%+q", r.containers.now.images())

@@ -22,6 +22,7 @@ import (
 	"fermata/cmd/internal/jobscript"
 	"fermata/cmd/internal/private"
 	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/share"
 	"fermata/cmd/internal/surroundings"
 	"fermata/cmd/internal/surroundings/capture"
 	"fermata/cmd/internal/verb"
@@ -72,8 +73,9 @@ type script struct {
 	specFile  string // empty: the job has container instead
 	container containerFlags
 	dirGiven  bool
-	variables []string // as given
-	binds     []string // likewise
+	variables []string     // as given
+	binds     []string     // likewise
+	bound     []share.Bind // all, also those of the site and of Apptainer
 	console   bool
 	noPreview bool
 	linkLimit string // as given

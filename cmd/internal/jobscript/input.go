@@ -80,7 +80,8 @@ type Input struct {
 	ended   bool
 	reading chan piece // gets the result of a read that has begun; nil: none has
 
-	doubted atomic.Bool // see Doubt
+	doubted   atomic.Bool  // see Doubt
+	signalled atomic.Int64 // the time of Signalled, in nanoseconds since 1970
 }
 
 type piece struct {
@@ -119,6 +120,13 @@ func errTooMuchInput() error {
 func (in *Input) Doubt() {
 	if in != nil {
 		in.doubted.Store(true)
+	}
+}
+
+// Signalled is Doubt for a job that goes on. An end of the pipe that comes at the same time is then an error.
+func (in *Input) Signalled() {
+	if in != nil {
+		in.signalled.Store(time.Now().UnixNano())
 	}
 }
 
@@ -315,6 +323,10 @@ func (r *run) feed(ctx context.Context, first Shell, offset int64) error {
 		if err := wait.For(ctx, r.Poll); err != nil {
 			return err
 		}
+	}
+	if in != nil && time.Since(time.Unix(0, in.signalled.Load())) < r.Poll+2*time.Second {
+		return fault.WithHint(fault.New(fault.Invalid, "the standard input has ended with a signal, which may have killed "+
+			"its writer"), "signal only the batch script, as with sbatch --signal=B:USR1, or give the command a file")
 	}
 	_, err := ask(ctx, first, "end the standard input", "", endInputScript)
 	return err

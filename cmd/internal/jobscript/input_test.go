@@ -104,6 +104,11 @@ func TestInput_PipeDoesNotEndWithASignal(t *testing.T) {
 	if status, err := r.Run(ctx, r.guests); err == nil {
 		t.Errorf("the command has ended with status %d", status)
 	}
+	r.pipe("1\n", true)
+	r.Stdin.signalled.Store(time.Now().Add(time.Hour).UnixNano()) // however long the login takes
+	if _, err := r.Run(t.Context(), r.guests); err == nil || !strings.Contains(err.Error(), "has ended with a signal") {
+		t.Errorf("a job that goes on gets %v", err)
+	}
 }
 
 // The list is what "while read" has left in a pipe, when the body of the loop is a job.
