@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/protocol/api"
-	"fermata/vmm/uffd"
 )
 
 // outcome is what a user can have on a site.
@@ -22,22 +21,18 @@ type outcome struct {
 }
 
 func TestAgent_CopiesInThePauseAndStoresOnlyChanges(t *testing.T) {
-	if scope, _ := os.ReadFile("/proc/sys/vm/unprivileged_userfaultfd"); string(scope) == "1\n" {
-		t.Skip("every user may use userfaultfd here")
-	} else if st, err := os.Stat(uffd.Device); err == nil && st.Mode()&0o006 != 0 {
-		t.Skip("every user may open " + uffd.Device)
-	}
 	// The guest exceeds the room for copies, and each of the limits would end it or its agent.
 	limits := map[int]uint64{unix.RLIMIT_NOFILE: 32, unix.RLIMIT_FSIZE: 1 << 20, unix.RLIMIT_MEMLOCK: 0, unix.RLIMIT_AS: 3 << 30}
 	r := newRig(t, site{User: user, CaptureBytes: 4 << 20, Limits: limits})
 	r.guest.MemoryBytes = 4 << 30
-	r.live(outcome{liveDisks: true, warning: "you may not use userfaultfd"})
+	want := outcome{liveDisks: true, warning: "you may not use userfaultfd"}
+	if all, _ := os.ReadFile("/proc/sys/vm/unprivileged_userfaultfd"); string(all) == "1\n" { // TestLong_Yama has 0
+		want = outcome{live: true, liveDisks: true}
+	}
+	r.live(want)
 }
 
 func TestAgent_CapturesLiveWithOnlyTheDevice(t *testing.T) {
-	if _, err := os.Stat(uffd.Device); err != nil {
-		t.Skip(err)
-	}
 	newRig(t, site{User: user, Device: true, Umask: 0o077}).live(outcome{live: true, liveDisks: true})
 }
 

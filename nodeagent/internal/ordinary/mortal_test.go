@@ -21,9 +21,7 @@ func TestMortalAgent_LeavesNoProcess(t *testing.T) {
 	}{{0, syscall.SIGKILL}, {user, syscall.SIGTERM}} {
 		t.Run(fmt.Sprint(c.user, " ", c.how), func(t *testing.T) {
 			r := newRig(t, site{User: c.user})
-			hosts := []*api.GatewayHost{{Guest: "g", Mac: r.guest.Nics[0].Mac, Address: "10.77.0.10"}}
-			lan := &api.Gateway{Network: "lan", Subnet: "10.77.0.0/16", Hosts: hosts, Outside: api.Outside_OUTSIDE_DROP}
-			r.create(&api.CreateGuestsRequest{Gateways: []*api.Gateway{lan}})
+			r.create(r.withGateway(&api.CreateGuestsRequest{}))
 			pause := &api.Fault{Kind: "pause", Seed: 1}
 			r.must(injection.Set(pause, "guests", "g"))
 			r.must(injection.Set(pause, "for", "1h"))
@@ -43,4 +41,10 @@ func TestMortalAgent_LeavesNoProcess(t *testing.T) {
 			}
 		})
 	}
+}
+
+func (r *rig) withGateway(req *api.CreateGuestsRequest) *api.CreateGuestsRequest {
+	hosts := []*api.GatewayHost{{Guest: "g", Mac: r.guest.Nics[0].Mac, Address: "10.77.0.10"}}
+	req.Gateways = []*api.Gateway{{Network: "lan", Subnet: "10.77.0.0/16", Hosts: hosts, Outside: api.Outside_OUTSIDE_DROP}}
+	return req
 }

@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -77,6 +78,8 @@ func logIn(s site) error {
 	var groups []int
 	if s.Device {
 		errs = append(errs, s.replace(uffd.Device, 0o600, s.User))
+	} else if info, err := os.Stat(uffd.Device); err == nil && info.Mode()&0o006 != 0 {
+		errs = append(errs, s.replace(uffd.Device, 0o600, 0))
 	}
 	switch s.KVM {
 	case "group":
@@ -125,7 +128,9 @@ func (s site) acl() []byte {
 func runAgent(s site) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	repo := repository.Config{Dir: filepath.Join(s.Dir, "repository")}
+	// These are the settings of a job's agent.
+	repo := repository.Config{Dir: filepath.Join(s.Dir, "repository"), Direct: true, Workers: min(runtime.GOMAXPROCS(0), 8)}
+	runtime.GOMAXPROCS(repo.Workers + 2)
 	if _, err := os.Stat(repo.Dir); err != nil {
 		if _, err := repository.Create(ctx, repo); err != nil {
 			return err
