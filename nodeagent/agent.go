@@ -20,7 +20,6 @@ import (
 
 	"fermata/imageio/basefile"
 	"fermata/internal/daemonlog"
-	"fermata/internal/softlimit"
 	"fermata/nodeagent/admission"
 	"fermata/nodeagent/basecache"
 	"fermata/nodeagent/capture"
@@ -44,7 +43,6 @@ import (
 	"fermata/protocol/api"
 	"fermata/protocol/timeline"
 	"fermata/vmm/qemu/probe"
-	"fermata/vmm/tether"
 )
 
 // exitBudget bounds a clean exit: the end of rounds, the wait for a call that still holds a
@@ -193,9 +191,7 @@ func (a *Agent) limitTables(t *hostfile.Tables) {
 // Run recovers the guests of an earlier agent, then serves until ctx ends. Guests outlive it unless
 // Config.DestroyOn is the reason, or the agent is mortal.
 func (a *Agent) Run(ctx context.Context) (err error) {
-	if tether.Set(a.cfg.Mortal); a.cfg.Mortal || os.Geteuid() != 0 { // root's service has limits that are meant for it
-		softlimit.Lift()
-	}
+	a.cfg.setUpProcess()
 	if err := a.checkFirstStart(); err != nil {
 		return err
 	}

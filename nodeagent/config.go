@@ -128,6 +128,7 @@ type Config struct {
 	DestroyOn error
 	// Mortal makes the guests and all other processes of the agent end with it, even if it is killed. It is for an agent
 	// that has no successor, such as one that a job has started. It holds for the whole process, so run no other agent there.
+	// Such an agent also saves memory at some cost in speed.
 	Mortal bool
 
 	Version string       // version of the program, shown by node show
@@ -163,6 +164,7 @@ func (c *Config) applyDefaults() error {
 		return err
 	}
 	c.Repository.IndexBytes = c.indexBytes()
+	c.Repository.Frugal = c.Repository.Frugal || c.Mortal
 	return nil
 }
 

@@ -15,12 +15,16 @@ const smallPack = 128 << 10
 // The workers also need that room while the storage syncs an earlier pack.
 const waitingWrites = 15
 
+// frugalWrites replaces waitingWrites with Options.Frugal.
+const frugalWrites = 3
+
 // spool writes a file in the background, in whole vfs.Buffers, which suit direct I/O. Only the end of the file is
 // written otherwise. So the trailer, which every reader needs first, stays in the page cache.
 //
 // Concurrency: one goroutine at a time, besides those that call the results of reserve.
 type spool struct {
 	file    vfs.File
+	frugal  bool
 	overlap int         // number of writes at a time; 0 until the first one
 	at      io.WriterAt // the file, if overlap is more than 1
 
@@ -80,7 +84,11 @@ func (s *spool) submit() {
 			}
 		}
 	}
-	if len(s.writes) == s.overlap+waitingWrites {
+	waiting := waitingWrites
+	if s.frugal {
+		waiting = frugalWrites
+	}
+	if len(s.writes) == s.overlap+waiting {
 		<-s.writes[0]
 		s.writes = s.writes[1:]
 	}

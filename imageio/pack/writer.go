@@ -36,6 +36,8 @@ type Options struct {
 	// Domain encrypts the table of contents; nil: it is not encrypted. Runs must
 	// already be encrypted, by an Encoder with the same Domain.
 	Domain *seal.Domain
+	// Frugal lets fewer bytes wait in memory for the storage.
+	Frugal bool
 }
 
 // Create starts a pack under a temporary name, in the same directory as its final
@@ -57,7 +59,7 @@ func Create(fsys vfs.FS, temp, final string, h Header, opt Options) (*Writer, er
 	return &Writer{
 		fs: fsys, temp: temp, final: final, file: file, domain: opt.Domain, header: header,
 		trailer: Trailer{Header: h}, offset: int64(len(header)),
-		spool: spool{file: file, rest: bytes.Clone(header)},
+		spool: spool{file: file, rest: bytes.Clone(header), frugal: opt.Frugal},
 	}, nil
 }
 

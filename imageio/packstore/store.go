@@ -31,8 +31,9 @@ var ErrPackMissing = sentinel.New("aborted", "pack is missing")
 //
 // Concurrency: all methods may be called from any goroutine.
 type Store struct {
-	Bases basefile.Finder // immutable; opens the files that reference packs describe
-	Tier  string          // immutable; directory of the transient packs; empty: there is none
+	Bases  basefile.Finder // immutable; opens the files that reference packs describe
+	Tier   string          // immutable; directory of the transient packs; empty: there is none
+	Frugal bool            // immutable; see pack.Options
 
 	files      *durable.Dir // immutable
 	repository string       // immutable; ID of the repository, which is in every pack
@@ -108,7 +109,7 @@ func (s *Store) CreateTransient(round manifest.Round, node string) (*pack.Writer
 
 func (s *Store) create(id pack.ID, round manifest.Round, node string, room int64) (*pack.Writer, error) {
 	h := pack.Header{ID: id, Repository: s.repository, Cluster: round.Cluster, Epoch: round.Epoch, Node: node}
-	opt := pack.Options{Domain: s.files.Domain, Room: room}
+	opt := pack.Options{Domain: s.files.Domain, Room: room, Frugal: s.Frugal}
 	return pack.Create(s.files.FS, s.unfinishedPath(id, round), s.path(id), h, opt)
 }
 

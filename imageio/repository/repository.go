@@ -95,6 +95,8 @@ type Config struct {
 	// Preallocate reserves space for a pack before it is written. The first pack of a Writer
 	// is exempt, because it may stay small.
 	Preallocate bool
+	// Frugal lets only 6 MiB of each pack wait for the storage, instead of 30. That hides less of its latency.
+	Frugal bool
 	// WriteBytesPerSecond limits how fast this process writes. 0: no limit.
 	WriteBytesPerSecond int64
 	// PrepareDir, unless nil, is called by Create with the empty directory for packs. It can
@@ -233,6 +235,7 @@ func prepare(cfg Config) (*Repository, error) {
 func (r *Repository) lookIn(files *durable.Dir) {
 	r.files = files
 	r.Packs = packstore.New(files, r.id, r.cfg.Workers, r.cfg.Bases)
+	r.Packs.Frugal = r.cfg.Frugal
 	r.Packs.Tier = r.cfg.TierDir
 	r.Catalog = catalog.New(files, r.Packs)
 	r.LeftBare = r.cfg.LeftBare

@@ -19,8 +19,8 @@ var idleBuffers = sync.Pool{New: func() any {
 	// Only the number of the address is used. Go does not move objects on the heap.
 	skip := -uintptr(unsafe.Pointer(unsafe.SliceData(room))) % BufferBytes
 	b := (*Buffer)(room[skip:])
-	// Both calls are only hints. The first drops small pages that are there already; they hold zeros.
-	_ = unix.Madvise(b[:], unix.MADV_DONTNEED)
+	// Both calls are only hints. The first drops pages that are there already, also in the unused half; they hold zeros.
+	_ = unix.Madvise(room, unix.MADV_DONTNEED)
 	_ = unix.Madvise(b[:], unix.MADV_HUGEPAGE)
 	return b
 }}

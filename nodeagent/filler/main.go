@@ -50,7 +50,7 @@ type server struct {
 // may be left. Main ignores the signals that end an agent.
 func Main(ctx context.Context, guestsDir string) error {
 	log := helperproc.Begin(Verb)
-	runtime.GOMAXPROCS(runtime.NumCPU() + spareProcessors)
+	runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + spareProcessors)
 	// The descriptor is never closed, so the lock lasts as long as any thread of the process.
 	path := beside(guestsDir, lockName)
 	lock, err := unix.Open(path, unix.O_RDWR|unix.O_CREAT|unix.O_CLOEXEC, 0o600)

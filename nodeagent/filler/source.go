@@ -196,7 +196,8 @@ func (l *library) reader(ctx context.Context, packs []string, more string) (*rep
 	if s == nil {
 		return nil, errors.New("the agent has not opened the repository yet")
 	}
-	cfg := repository.Config{Dir: s.Repository, Bases: l, Patience: -1, Workers: runtime.NumCPU()} // package lazyfile repeats what has failed
+	workers := max(runtime.GOMAXPROCS(0)-spareProcessors, 1)
+	cfg := repository.Config{Dir: s.Repository, Bases: l, Patience: -1, Workers: workers} // package lazyfile repeats what has failed
 	cfg.TierDir = s.Tier
 	if s.Key != "" {
 		key, err := seal.ParseKey([]byte(s.Key))

@@ -17,7 +17,10 @@ import (
 // repository's bandwidth with it.
 const pieceBytes = 2 * object.LeafBytes
 
-var buffers = sync.Pool{New: func() any { return new([pieceBytes]byte) }}
+var buffers = sync.Pool{New: func() any { return new(make([]byte, pieceBytes)) }}
+
+// runBuffers are for faults, of which each vCPU may have one at a time.
+var runBuffers = sync.Pool{New: func() any { return new(make([]byte, runBytes)) }}
 
 // demand loads a unit for which somebody waits, unless that is being done. byGuest says that it is the guest.
 func (s *Server) demand(ctx context.Context, p place, byGuest bool) {
@@ -62,9 +65,13 @@ func (s *Server) load(ctx context.Context, p place, n int) (loaded int64, err er
 	}
 	part := extent.Extent{Off: b.unit(p.unit + first).Off}
 	part.Len = b.unit(p.unit+bytes.LastIndexByte(flags, 0)).End() - part.Off
-	buffer := buffers.Get().(*[pieceBytes]byte)
-	defer buffers.Put(buffer)
-	data, err := s.read(ctx, b.Block, part, buffer[:part.Len])
+	pool := &buffers
+	if part.Len <= runBytes {
+		pool = &runBuffers
+	}
+	buffer := pool.Get().(*[]byte)
+	defer pool.Put(buffer)
+	data, err := s.read(ctx, b.Block, part, (*buffer)[:part.Len])
 	if err != nil {
 		return 0, err
 	}

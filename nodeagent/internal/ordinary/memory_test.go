@@ -16,16 +16,20 @@ import (
 // TestLong_MemoryOfAUsersAgent measures the memory that the processes of an agent cannot give back, as on a node with
 // 128 processors. It takes about 1 minute.
 func TestLong_MemoryOfAUsersAgent(t *testing.T) {
-	const copies, allowed = 32 << 20, 130 << 20 // a job's leading process takes the rest of 200 MiB
+	const copies, allowed = 32 << 20, 110 << 20 // programs and a job's leading process take the rest of 200 MiB
 	t.Setenv("GOMAXPROCS", "128")
 	data := make([]byte, 512<<20)
 	for _, device := range []bool{false, true} {
 		t.Run(fmt.Sprint("userfaultfd ", device), func(t *testing.T) {
 			r := newRig(t, site{User: user, Device: device, CaptureBytes: copies})
 			r.guest.MemoryBytes = 2 << 30
+			limit := allowed
+			if device { // otherwise no copy fits
+				limit += copies
+			}
 			measure := func(what string, work func()) {
 				sum, parts := r.peak(work)
-				if t.Logf("%s: %d MiB; in KiB: %v", what, sum>>20, parts); sum > allowed+copies {
+				if t.Logf("%s: %d MiB; in KiB: %v", what, sum>>20, parts); sum > limit {
 					t.Errorf("%s: more than %d MiB besides copies", what, allowed>>20)
 				}
 			}

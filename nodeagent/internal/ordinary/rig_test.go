@@ -228,6 +228,7 @@ func (r *rig) start() {
 			_ = conn.Close() // it may be closed
 		}
 	})
+	defer func(begun time.Time) { r.t.Logf("the agent has started in %s", time.Since(begun)) }(time.Now())
 	options := append(faultgrpc.DialOptions(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	r.await("the agent to answer", func() bool { // a new connection each time, which knows no back-off
 		if conn != nil {
