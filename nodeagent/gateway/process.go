@@ -16,8 +16,8 @@ import (
 	stacklog "gvisor.dev/gvisor/pkg/log"
 
 	"fermata/nodeagent/internal/helperproc"
-	"fermata/vmm/tether"
 	"fermata/protocol/subnet"
+	"fermata/vmm/tether"
 )
 
 // Verb is the first argument with which this binary runs Main.

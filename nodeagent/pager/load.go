@@ -17,10 +17,8 @@ import (
 // repository's bandwidth with it.
 const pieceBytes = 2 * object.LeafBytes
 
-var buffers = sync.Pool{New: func() any { return new(make([]byte, pieceBytes)) }}
-
-// runBuffers are for faults, of which each vCPU may have one at a time.
-var runBuffers = sync.Pool{New: func() any { return new(make([]byte, runBytes)) }}
+// buffers are for faults. Each processor keeps one, so the background has its own.
+var buffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // demand loads a unit for which somebody waits, unless that is being done. byGuest says that it is the guest.
 func (s *Server) demand(ctx context.Context, p place, byGuest bool) {
@@ -33,9 +31,12 @@ func (s *Server) demand(ctx context.Context, p place, byGuest bool) {
 	s.source.Demand()
 	go func() { // it may hang with the repository, and does nothing after Close
 		var loaded int64
+		buffer := buffers.Get().(*[]byte)
+		defer buffers.Put(buffer)
+		*buffer = slices.Grow(*buffer, int(s.blocks[p.block].unitBytes()))
 		_ = wait.Until(ctx, retryPause, func() (bool, error) { // fails only if ctx ends
 			var err error
-			loaded, err = s.load(ctx, p, 1)
+			loaded, err = s.load(ctx, p, 1, *buffer)
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.account.tried(p, loaded, err)
@@ -47,10 +48,11 @@ func (s *Server) demand(ctx context.Context, p place, byGuest bool) {
 	}()
 }
 
-// load loads n units from p on, unless they have arrived. It returns the size of their data.
+// load loads n units from p on, unless they have arrived. It returns the size of their data. The
+// capacity of buffer must suffice for them.
 //
 // Preconditions: ready is closed.
-func (s *Server) load(ctx context.Context, p place, n int) (loaded int64, err error) {
+func (s *Server) load(ctx context.Context, p place, n int, buffer []byte) (loaded int64, err error) {
 	b := &s.blocks[p.block]
 	flags := make([]byte, n)
 	if _, err := b.record.ReadAt(flags, int64(p.unit)); err != nil {
@@ -65,13 +67,7 @@ func (s *Server) load(ctx context.Context, p place, n int) (loaded int64, err er
 	}
 	part := extent.Extent{Off: b.unit(p.unit + first).Off}
 	part.Len = b.unit(p.unit+bytes.LastIndexByte(flags, 0)).End() - part.Off
-	pool := &buffers
-	if part.Len <= runBytes {
-		pool = &runBuffers
-	}
-	buffer := pool.Get().(*[]byte)
-	defer pool.Put(buffer)
-	data, err := s.read(ctx, b.Block, part, (*buffer)[:part.Len])
+	data, err := s.read(ctx, b.Block, part, buffer[:part.Len])
 	if err != nil {
 		return 0, err
 	}
@@ -172,6 +168,7 @@ func (s *Server) awaitCalm(ctx context.Context) {
 // loadRest tries once to load each piece that is missing, and reports whether all has arrived.
 func (s *Server) loadRest(ctx context.Context) bool {
 	var failure error
+	buffer := make([]byte, pieceBytes)
 	for i, b := range s.blocks {
 		per := int(pieceBytes / b.unitBytes())
 		for unit := 0; unit < b.units() && ctx.Err() == nil; unit += per {
@@ -184,7 +181,7 @@ func (s *Server) loadRest(ctx context.Context) bool {
 			}
 			s.source.Pace(ctx, pieceBytes, func() {
 				s.notePiece(time.Now(), failure)
-				if _, err := s.load(ctx, p, n); err != nil && !isDamage(failure) {
+				if _, err := s.load(ctx, p, n, buffer); err != nil && !isDamage(failure) {
 					failure = err
 				}
 				s.notePiece(time.Time{}, failure)

@@ -50,7 +50,7 @@ func (s *Server) loadTouched(ctx context.Context, list []place) {
 		_, _ = s.put(u.place, 1, s.blocks[u.block].unit(u.unit).Off, u.data)
 	}
 	for _, p := range list { // without rests, because the guest is about to wait for them
-		if _, err := s.load(ctx, p, 1); err != nil || ctx.Err() != nil {
+		if _, err := s.load(ctx, p, 1, make([]byte, s.blocks[p.block].unitBytes())); err != nil || ctx.Err() != nil {
 			return
 		}
 	}
