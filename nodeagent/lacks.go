@@ -8,7 +8,7 @@ import (
 	"fermata/vmm/uffd"
 )
 
-// warnOfLacks says once what this agent's user may not do here. lifecycle.NewJail does that for the user of root's QEMU.
+// warnOfLacks says once what this agent's user may not do here. lifecycle.NewJail does that for root's QEMU.
 func (a *Agent) warnOfLacks(qemu probe.Info) {
 	if qemu.Untraceable != "" {
 		a.log.Warn("guests stay paused while checkpoints copy their memory and disks", "reason", qemu.Untraceable)

@@ -22,7 +22,9 @@ type outcome struct {
 
 func TestAgent_CopiesInThePauseAndStoresOnlyChanges(t *testing.T) {
 	// The guest exceeds the room for copies, and each of the limits would end it or its agent.
-	limits := map[int]uint64{unix.RLIMIT_NOFILE: 32, unix.RLIMIT_FSIZE: 1 << 20, unix.RLIMIT_MEMLOCK: 0, unix.RLIMIT_AS: 3 << 30}
+	limits := map[int]uint64{
+		unix.RLIMIT_NOFILE: 32, unix.RLIMIT_FSIZE: 1 << 20, unix.RLIMIT_MEMLOCK: 0, unix.RLIMIT_AS: 3 << 30,
+	}
 	r := newRig(t, site{User: user, CaptureBytes: 4 << 20, Limits: limits})
 	r.guest.MemoryBytes = 4 << 30
 	want := outcome{liveDisks: true, warning: "you may not use userfaultfd"}

@@ -49,7 +49,8 @@ func (r *rig) inMemory(f func(pid int, addr uintptr) error) {
 func (r *rig) transfer(call func(int, []unix.Iovec, []unix.RemoteIovec, uint) (int, error), data []byte, at int) {
 	r.t.Helper()
 	r.inMemory(func(pid int, addr uintptr) error {
-		local, remote := unix.Iovec{Base: &data[0], Len: uint64(len(data))}, unix.RemoteIovec{Base: addr + uintptr(at), Len: len(data)}
+		local := unix.Iovec{Base: &data[0], Len: uint64(len(data))}
+		remote := unix.RemoteIovec{Base: addr + uintptr(at), Len: len(data)}
 		n, err := call(pid, []unix.Iovec{local}, []unix.RemoteIovec{remote}, 0)
 		if err == nil && n < len(data) {
 			err = io.ErrShortWrite
@@ -101,7 +102,8 @@ func (r *rig) checkpoint() (image *api.NodeImage) {
 	r.epoch++
 	round := &api.Round{Fence: r.fence, Cluster: "c", Epoch: r.epoch}
 	_, err := r.node.PrepareRound(ctx, &api.PrepareRoundRequest{
-		Round: round, Nodes: []string{"n1"}, PauseBudgetMs: uint64(budget.Milliseconds()), Mode: api.CaptureMode_CAPTURE_MODE_AUTO,
+		Round: round, Nodes: []string{"n1"}, PauseBudgetMs: uint64(budget.Milliseconds()),
+		Mode: api.CaptureMode_CAPTURE_MODE_AUTO,
 	})
 	r.must(err)
 	_, err = r.node.CutRound(ctx, &api.CutRoundRequest{Round: round})

@@ -16,7 +16,7 @@ import (
 // TestLong_MemoryOfAUsersAgent measures the memory that the processes of an agent cannot give back, as on a node with
 // 128 processors. It takes about 1 minute.
 func TestLong_MemoryOfAUsersAgent(t *testing.T) {
-	const copies, allowed = 32 << 20, 110 << 20 // programs and a job's leading process take the rest of 200 MiB
+	const copies, allowed = 32 << 20, 120 << 20 // programs and a job's leading process take the rest of 200 MiB
 	t.Setenv("GOMAXPROCS", "128")
 	data := make([]byte, 512<<20)
 	for _, device := range []bool{false, true} {

@@ -45,6 +45,7 @@ func TestMortalAgent_LeavesNoProcess(t *testing.T) {
 
 func (r *rig) withGateway(req *api.CreateGuestsRequest) *api.CreateGuestsRequest {
 	hosts := []*api.GatewayHost{{Guest: "g", Mac: r.guest.Nics[0].Mac, Address: "10.77.0.10"}}
-	req.Gateways = []*api.Gateway{{Network: "lan", Subnet: "10.77.0.0/16", Hosts: hosts, Outside: api.Outside_OUTSIDE_DROP}}
+	lan := &api.Gateway{Network: "lan", Subnet: "10.77.0.0/16", Hosts: hosts, Outside: api.Outside_OUTSIDE_DROP}
+	req.Gateways = []*api.Gateway{lan}
 	return req
 }

@@ -120,7 +120,8 @@ func (s site) replace(device string, mode uint32, owner int) error {
 func (s site) acl() []byte {
 	const version, owner, named, group, mask, others, readWrite, noID = 2, 1, 2, 4, 0x10, 0x20, 6 << 16, 1<<32 - 1
 	acl, _ := binary.Append(nil, binary.LittleEndian, []uint32{ // fails only for a type without a size
-		version, owner | readWrite, noID, named | readWrite, uint32(s.User), group, noID, mask | readWrite, noID, others, noID,
+		version, owner | readWrite, noID, named | readWrite, uint32(s.User), group, noID,
+		mask | readWrite, noID, others, noID,
 	})
 	return acl
 }
@@ -129,7 +130,8 @@ func runAgent(s site) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	// These are the settings of a job's agent.
-	repo := repository.Config{Dir: filepath.Join(s.Dir, "repository"), Direct: true, Workers: min(runtime.GOMAXPROCS(0), 8)}
+	repo := repository.Config{Dir: filepath.Join(s.Dir, "repository"), Direct: true}
+	repo.Workers = min(runtime.GOMAXPROCS(0), 8)
 	runtime.GOMAXPROCS(repo.Workers + 2)
 	if _, err := os.Stat(repo.Dir); err != nil {
 		if _, err := repository.Create(ctx, repo); err != nil {
@@ -228,7 +230,6 @@ func (r *rig) start() {
 			_ = conn.Close() // it may be closed
 		}
 	})
-	defer func(begun time.Time) { r.t.Logf("the agent has started in %s", time.Since(begun)) }(time.Now())
 	options := append(faultgrpc.DialOptions(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	r.await("the agent to answer", func() bool { // a new connection each time, which knows no back-off
 		if conn != nil {

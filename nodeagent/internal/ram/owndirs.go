@@ -13,7 +13,7 @@ import (
 )
 
 // OwnDirs are the directories of an ordinary user that lead to memory_dir. When the user logs out, logind removes them
-// from /dev/shm (RemoveIPC in logind.conf(5)). Running guests keep their memory then, but new ones need the directories.
+// from /dev/shm (RemoveIPC in logind.conf(5)). Running guests keep their memory, but new ones need the directories.
 //
 // Concurrency: safe for use by several goroutines.
 type OwnDirs struct {
