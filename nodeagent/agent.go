@@ -235,8 +235,11 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 			return fmt.Errorf("create directory: %w", err)
 		}
 	}
-	a.memoryDirs = ram.FindOwnDirs(a.cfg.MemoryDir)
+	a.memoryDirs, err = ram.ClaimOwnDirs(a.cfg.MemoryDir)
 	defer a.memoryDirs.Close()
+	if err != nil {
+		return fmt.Errorf("memory_dir: %w", err)
+	}
 
 	g, gctx := errgroup.WithContext(ctx)
 	repositoryTried := make(chan struct{})

@@ -78,7 +78,7 @@ func planDiskFaults(ctx context.Context, s *strike) error {
 		return nil
 	}
 	if s.Guest.Machine.State().Config.Save == qemu.SaveMigrate { // a migration needs disks that can be flushed
-		return fault.New(fault.Invalid, "its QEMU lacks xen-save-devices-state, and could not save it during the fault")
+		return s.unsavable("during the fault")
 	}
 	for _, f := range faults {
 		s.Claims = append(s.Claims, fmt.Sprintf("%s of disk %s", diskEffects[s.Fault.GetKind()].claim, f.Disk))

@@ -13,6 +13,7 @@ import (
 	"fermata/protocol/injection"
 	"fermata/vmm"
 	"fermata/vmm/qemu"
+	"fermata/vmm/yama"
 )
 
 // guestKinds are the kinds of faults that need only the guest's processors and memory.
@@ -55,10 +56,18 @@ func (s *strike) refuseStalled(ctx context.Context) error {
 	})
 }
 
+// unsavable says why a guest is saved by migration, which does not work at some times.
+func (s *strike) unsavable(when string) error {
+	if err := yama.Try(s.Guest.Machine.PID()); err != nil {
+		return fault.Wrap(fault.Invalid, err, "it could not be saved %s", when)
+	}
+	return fault.New(fault.Invalid, "its QEMU lacks xen-save-devices-state, and could not save it %s", when)
+}
+
 // planHold is for faults that keep the guest stopped, also through checkpoints.
 func (s *strike) planHold(ctx context.Context) error {
 	if s.Guest.Machine.State().Config.Save == qemu.SaveMigrate { // QEMU refuses to migrate a stopped guest twice
-		return fault.New(fault.Invalid, "its QEMU lacks xen-save-devices-state, and could not save it while it is stopped")
+		return s.unsavable("while it is stopped")
 	}
 	return s.claimRunState(ctx)
 }

@@ -68,6 +68,7 @@ func (r *rig) live(want outcome) {
 		t.Errorf("the guest's memory takes %d bytes after a checkpoint", st.Blocks*512)
 	}
 	r.wantPrivate()
+	r.wantLocked()
 
 	if r.User != 0 {
 		r.logOut()
@@ -80,6 +81,7 @@ func (r *rig) live(want outcome) {
 	}
 	r.wantMemory(data)
 	r.wantWarning(want.warning)
+	r.wantLocked()
 
 	r.end(syscall.SIGKILL)
 	r.start()
@@ -111,6 +113,17 @@ func (r *rig) logOut() {
 		r.t.Errorf("with another user's directory for memory: %v", err)
 	}
 	r.must(os.Remove(top))
+}
+
+// wantLocked checks that the user's next job would not take the directory with the guest's memory for a leftover.
+func (r *rig) wantLocked() {
+	r.t.Helper()
+	top, err := os.Open(filepath.Dir(r.Memory))
+	r.must(err)
+	if unix.Flock(int(top.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil && r.User != 0 {
+		r.t.Errorf("%s has no lock", top.Name())
+	}
+	r.must(top.Close())
 }
 
 func (r *rig) wantWarning(text string) {

@@ -15,6 +15,7 @@ import (
 	"fermata/protocol/api"
 	"fermata/vmm/qemu"
 	"fermata/vmm/qmp"
+	"fermata/vmm/yama"
 )
 
 const (
@@ -59,17 +60,35 @@ func (r *rig) transfer(call func(int, []unix.Iovec, []unix.RemoteIovec, uint) (i
 	})
 }
 
+// inFile is transfer where not even root may trace.
+func (r *rig) inFile(call func(*os.File, []byte, int64) (int, error), data []byte) {
+	r.t.Helper()
+	f, err := os.OpenFile(r.machine().MemoryPath, os.O_RDWR, 0)
+	r.must(err)
+	_, err = call(f, data, dataAt)
+	r.must(errors.Join(err, f.Close()))
+}
+
 // scribble fills data and the guest's memory from dataAt on with the same new bytes.
 func (r *rig) scribble(data []byte) {
 	r.t.Helper()
 	rand.Read(data)
-	r.transfer(unix.ProcessVMWritev, data, dataAt)
+	if yama.Check() == nil {
+		r.transfer(unix.ProcessVMWritev, data, dataAt)
+	} else {
+		r.inFile((*os.File).WriteAt, data)
+	}
 }
 
 func (r *rig) wantMemory(want []byte) {
 	r.t.Helper()
 	got := make([]byte, len(want))
-	if r.transfer(unix.ProcessVMReadv, got, dataAt); !bytes.Equal(got, want) {
+	if yama.Check() == nil {
+		r.transfer(unix.ProcessVMReadv, got, dataAt)
+	} else {
+		r.inFile((*os.File).ReadAt, got)
+	}
+	if !bytes.Equal(got, want) {
 		r.t.Error("the guest's memory is not that of the checkpoint")
 	}
 }

@@ -20,21 +20,27 @@ type OwnDirs struct {
 	paths []string // from the top down; immutable
 
 	mu    sync.Mutex
-	found []fs.FileInfo // of paths; guarded by mu
+	found []fs.FileInfo // of paths, or nil before they are locked; guarded by mu
 	held  []*os.File    // guarded by mu
 }
 
-// FindOwnDirs looks at a memory_dir that exists. Root has no such directories.
-func FindOwnDirs(memory string) *OwnDirs {
+// ClaimOwnDirs finds and locks those of a memory_dir that exists. Root has no such directories. On error, the caller
+// must still call Close.
+func ClaimOwnDirs(memory string) (*OwnDirs, error) {
 	d := &OwnDirs{}
+	home, _ := tmpfsOf(memory)
 	for dir := filepath.Clean(memory); os.Geteuid() != 0 && dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		info, err := os.Lstat(dir)
-		if err != nil || !isOwn(dir) {
+		var st, parent unix.Stat_t
+		if unix.Lstat(dir, &st) != nil || unix.Stat(filepath.Dir(dir), &parent) != nil || parent.Dev != home.device {
 			break
 		}
-		d.paths, d.found = slices.Insert(d.paths, 0, dir), slices.Insert(d.found, 0, info)
+		if isOwn(dir) {
+			d.paths, d.found = slices.Insert(d.paths, 0, dir), append(d.found, nil)
+		} else if st.Uid != 0 && int(st.Uid) != os.Geteuid() && parent.Mode&0o002 != 0 {
+			return d, fmt.Errorf("%s belongs to another user", dir)
+		}
 	}
-	return d
+	return d, d.Renew()
 }
 
 func isOwn(dir string) bool {
@@ -42,7 +48,7 @@ func isOwn(dir string) bool {
 	return unix.Lstat(dir, &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR && int(st.Uid) == os.Geteuid()
 }
 
-// Renew makes the directories again if they are gone. It refuses those that another user has made meanwhile. A new one
+// Renew makes the directories again if they are gone. It refuses those that another user has made meanwhile. Each
 // has a shared lock until Close, which keeps the user's other jobs from taking it for a leftover.
 func (d *OwnDirs) Renew() error {
 	d.mu.Lock()
