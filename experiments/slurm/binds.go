@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,10 +19,8 @@ import (
 func binds(t *trial) {
 	_, err := t.OfferContainers(t.ctx, t.guestDir)
 	t.must(err)
-	home := t.Home(site.Alice)
-	t.alice("mkdir -p empty/etc changed abandoned staged/run staged/data")
-	t.must(containers.Write(t.ctx, filepath.Join(home, "image"), v1.Config{}, filepath.Join(home, "empty")))
-	t.admin("chmod", "-R", "a+rX", filepath.Join(home, "image"))
+	t.alice("mkdir -p changed abandoned staged/run staged/data")
+	t.writeImage()
 	parts := []func(*trial){changedInput, abandoned, stagedBind}
 	errs := make([]error, len(parts))
 	var running sync.WaitGroup
@@ -32,14 +31,29 @@ func binds(t *trial) {
 	t.must(errors.Join(errs...))
 }
 
+// writeImage gives Alice an empty image, unless she has it. Scenarios may call it at the same time.
+func (t *trial) writeImage() {
+	home := t.Home(site.Alice)
+	work := t.alice("d=$(mktemp -d $PWD/image.XXXXXX); mkdir -p $d/empty/etc; echo $d")
+	t.must(containers.Write(t.ctx, filepath.Join(work, "image"), v1.Config{}, filepath.Join(work, "empty")))
+	t.admin("chmod", "-R", "a+rX", work)
+	if err := os.Rename(filepath.Join(work, "image"), filepath.Join(home, "image")); !errors.Is(err, fs.ErrExist) {
+		t.must(err)
+	}
+}
+
 // alice runs a script in her home.
 func (t *trial) alice(script string) string { return t.run(site.Head, site.Alice, "sh", "-ec", script) }
 
-// inDir submits a job of Alice that runs one command of Fermata.
-func (t *trial) inDir(dir, command string) *job {
+// inDir submits a job of Alice that runs one command of Fermata. The flags are for sbatch.
+func (t *trial) inDir(dir, command string, flags ...string) *job {
 	home := t.Home(site.Alice)
-	return t.sbatch(site.Alice, "--mem=600M", "--chdir="+filepath.Join(home, dir), "--output="+home+"/slurm-%j.out",
-		"--wrap=exec fermata "+command)
+	memory := "--mem=600M"
+	if t.Rootless() {
+		command, memory = strings.Replace(command, "run ", "run --accel=tcg ", 1), "--mem=700M"
+	}
+	return t.sbatch(site.Alice, append([]string{memory, "--chdir=" + filepath.Join(home, dir),
+		"--output=" + home + "/slurm-%j.out", "--wrap=exec fermata " + command}, flags...)...)
 }
 
 func (t *trial) wantFile(name, want string) {

@@ -2,6 +2,7 @@
 // outages of Fermata. Each job must end as docs/slurm.md says, with the right result. No node may be drained, and
 // nothing may be left on one.
 //
+// With -rootless, nothing is installed, and the scenarios are those of jobs that bring their own daemons.
 // With -measure, it measures what checkpoints cost and gain instead.
 //
 // The scheduler's share of a delay includes the time that a requeued job waits, and the length of an
@@ -41,7 +42,7 @@ type options struct {
 }
 
 // quickScenarios are those of -quick.
-const quickScenarios = "requeue,cancel,failure,key,too large,two users,pbs,lsf,doctor,preemption,strict"
+const quickScenarios = "requeue,cancel,failure,key,too large,two users,pbs,lsf,doctor,preemption,strict,installation down"
 
 func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
@@ -50,6 +51,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	names := fs.String("scenarios", "", "comma-separated `list` of scenarios (default all)")
 	measure := fs.Int("measure", 0, "measure instead, with `n` runs of each arm")
 	fs.IntVar(&o.atOnce, "at-once", 4, "`number` of scenarios that may run at the same time")
+	fs.BoolVar(&o.Rootless, "rootless", false, "install nothing, and give the users only the bundle")
 	fs.StringVar(&o.Fermata, "fermata", "", "fermata `binary`; by default, it is built from this tree")
 	fs.StringVar(&o.Configs, "configs", "configs", "`directory` with the samples")
 	fs.StringVar(&o.GuestDir, "guest-dir", "build/guest", "`directory` with the guests' kernel and RAM disk")
@@ -60,6 +62,8 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		switch o.scenarios = scenarios; {
 		case *measure > 0:
 			o.scenarios = measurements(*measure)
+		case o.Rootless:
+			o.scenarios = rootlessScenarios
 		case site.Expedites():
 			o.scenarios = slices.Concat(scenarios, expedited)
 		}
@@ -67,7 +71,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 			wanted := strings.Split(*names, ",")
 			for _, name := range wanted {
 				if !slices.ContainsFunc(o.scenarios, func(s scenario) bool { return s.kind() == name }) {
-					return fmt.Errorf("-scenarios: there is no scenario %q; see scenarios.go and measure.go", name)
+					return fmt.Errorf("-scenarios: there is no scenario %q; see scenarios.go, rootless.go and measure.go", name)
 				}
 			}
 			o.scenarios = slices.DeleteFunc(slices.Clone(o.scenarios), func(s scenario) bool { return !slices.Contains(wanted, s.kind()) })
@@ -104,7 +108,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 		return err
 	}
 	note := result.Notes(stderr)
-	note("starting munged, Slurm %s with three nodes, and a lab", site.Version())
+	note("starting munged, Slurm %s with three nodes", site.Version())
 	s, err := site.Start(ctx, o.Config)
 	if err != nil {
 		return err
@@ -148,7 +152,9 @@ func tryAll(ctx context.Context, s *site.Site, o options, note func(string, ...a
 		if err := errors.Join(running.Wait(), awaitClean(ctx, s)); err != nil {
 			return nil, fmt.Errorf("after %s: %w", sc.name, err)
 		}
-		s.Repository.Tidy()
+		if !s.Rootless() {
+			s.Repository.Tidy()
+		}
 	}
 	return rows, nil
 }
@@ -164,7 +170,7 @@ func awaitClean(ctx context.Context, s *site.Site) error {
 	err := labrun.Poll(ctx, time.Minute, "the nodes to be clean", func() (_ bool, err error) {
 		var list printed.Nodes
 		lost := func(n printed.Node) bool { return !n.Alive }
-		if s.Fermata(ctx, &list, "node", "list") != nil || slices.ContainsFunc(list.Nodes, lost) {
+		if !s.Rootless() && (s.Fermata(ctx, &list, "node", "list") != nil || slices.ContainsFunc(list.Nodes, lost)) {
 			return false, nil
 		}
 		left, err = s.Leftovers()

@@ -29,10 +29,22 @@ func TestLong_JobBinds(t *testing.T) { wantNoFindings(t, "-scenarios=binds") }
 // TestLong_JobFromCloudImage takes about 6 minutes.
 func TestLong_JobFromCloudImage(t *testing.T) { wantNoFindings(t, "-scenarios=cloud image") }
 
-func wantNoFindings(t *testing.T, choice string) {
+func TestRun_Rootless(t *testing.T) { wantNoFindings(t, "-rootless", "-scenarios=key,unshared,too small") }
+
+// TestLong_RootlessJobs has jobs that share the nodes, and no installation. It takes about 6 minutes.
+func TestLong_RootlessJobs(t *testing.T) {
+	wantNoFindings(t, "-rootless", "-scenarios=walltime,suspend,deliver,two users,steps,no environment,memory,array")
+}
+
+// TestLong_RootlessFaults has jobs that lose their nodes, and no installation. It takes about 9 minutes.
+func TestLong_RootlessFaults(t *testing.T) {
+	wantNoFindings(t, "-rootless", "-scenarios=preemption,node dies,killed,old attempt")
+}
+
+func wantNoFindings(t *testing.T, choice ...string) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.UFFD, mustrun.FUSE, mustrun.Slurm, mustrun.Etcd, mustrun.GuestImage)
 	var out bytes.Buffer
-	if err := run(t.Context(), []string{choice, "-o", "json", "-guest-dir", mustrun.GuestDir(t), "-configs", "../../configs"}, &out, t.Output()); err != nil {
+	if err := run(t.Context(), append(choice, "-o", "json", "-guest-dir", mustrun.GuestDir(t), "-configs", "../../configs"), &out, t.Output()); err != nil {
 		t.Fatal(err)
 	}
 	doc, err := result.Decode[row](&out)

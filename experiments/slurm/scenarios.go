@@ -55,10 +55,11 @@ var scenarios = []scenario{
 	{"preemption", true, preemption},
 	{"drain", true, drain},
 	{"node leaves", true, nodeLeaves},
-	{"node dies", true, func(t *trial) { nodeDies(t) }},
+	{"node dies", true, func(t *trial) { nodeDies(t, 0) }},
 	{"node cut off", true, nodeCutOff},
 	{"node reboots", true, nodeReboots},
 	{"agent dead", true, agentDead},
+	{"installation down", true, installationDown},
 	{"strict", true, strict},
 	{"coordinators dead", true, func(t *trial) { outage(t, killCoordinators) }},
 	{"no quorum", true, func(t *trial) { outage(t, loseQuorum) }},
@@ -70,7 +71,7 @@ var scenarios = []scenario{
 var expedited = []scenario{
 	{"expedite", false, expedite},
 	{"expedite, failure", false, expediteFailure},
-	{"expedite, node dies", true, func(t *trial) { nodeDies(t, "--requeue=expedite") }},
+	{"expedite, node dies", true, func(t *trial) { nodeDies(t, 0, "--requeue=expedite") }},
 }
 
 var (
@@ -300,10 +301,10 @@ func drain(t *trial) {
 	j.succeeds()
 }
 
-// nodeDies: the node on which the job script runs dies with everything on it.
-func nodeDies(t *trial, flags ...string) {
+// nodeDies: a node dies with everything on it. The job script runs on that with the index 0.
+func nodeDies(t *trial, index int, flags ...string) {
 	j := t.submit(site.Alice, usual, flags...).working()
-	node := j.nodes()[0]
+	node := j.nodes()[index]
 	defer func() { t.must(t.Reboot(t.ctx, node)) }()
 	j.resumes(j.checkpoint(), func() { t.must(t.KillNode(t.ctx, node)) })
 	j.succeeds()

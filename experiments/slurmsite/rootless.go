@@ -5,11 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 
 	"fermata/experiments/bundle"
 	"fermata/experiments/deb"
@@ -74,7 +71,7 @@ func (s *Site) Temporary(node string) (dirs []string) {
 }
 
 // Fermata runs a command against the coordinator of the job, and decodes its output into into, unless that is nil.
-// Without an installation, it takes the job's own certificate from the directory of its agent.
+// Without an installation, the job's user runs it on the job's first node.
 func (j Job) Fermata(ctx context.Context, into any, args ...string) error {
 	if !j.Site.Rootless() {
 		return j.Site.Fermata(ctx, into, args...)
@@ -84,20 +81,12 @@ func (j Job) Fermata(ctx context.Context, into any, args ...string) error {
 	if err := errors.Join(nodeErr, err); err != nil || !slices.Contains(Nodes, node) {
 		return errors.Join(fmt.Errorf("job %s has no node", j.ID), err)
 	}
-	for pid, line := range j.Processes(node, number) {
-		log, err := os.Readlink("/proc/" + strconv.Itoa(pid) + "/fd/1")
-		if err != nil || !strings.HasSuffix(line, "fermata job agent ") {
-			continue
-		}
-		if into != nil {
-			args = append(args, "-o", "json")
-		}
-		own := []string{"FERMATA_JOBS_DIR=" + filepath.Dir(log) + "/jobs", "FERMATA_JOB=" + number, "fermata"}
-		out, err := j.Site.Run(ctx, node, j.User, append(own, args...)...)
-		if err != nil || into == nil {
-			return err
-		}
-		return json.Unmarshal([]byte(out), into)
+	if into != nil {
+		args = append(args, "-o", "json")
 	}
-	return fmt.Errorf("job %s has no agent on %s", j.ID, node)
+	out, err := j.Site.Run(ctx, node, j.User, append([]string{"FERMATA_JOB=" + number, "fermata"}, args...)...)
+	if err != nil || into == nil {
+		return err
+	}
+	return json.Unmarshal([]byte(out), into)
 }

@@ -11,6 +11,7 @@ import (
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/slurm"
 	"fermata/coordinator/spec"
+	"fermata/protocol/fault"
 	"fermata/protocol/wait"
 )
 
@@ -51,7 +52,16 @@ func (r *runner) containerSpec() (*spec.Spec, error) {
 	case slices.ContainsFunc(first.Shares, larger):
 		r.env.Notice("the guests differ in memory, as their nodes do, so a requeued job waits for nodes that hold them")
 	}
-	return flags.SpecFor(first)
+	s, err := flags.SpecFor(first)
+	if err != nil && flags.Memory == "" && r.own.home != "" {
+		flags.Memory = "1GiB"
+		if _, other := flags.SpecFor(first); other == nil { // so the size is to blame, which the user has not given
+			return nil, fault.WithHint(fault.New(fault.Invalid, "the job's %d MiB on a node leave no room for a container "+
+				"beside QEMU and the job's own daemons", r.own.granted().MemoryBytes>>20),
+				"ask for 700 MiB or more, as with sbatch --mem")
+		}
+	}
+	return s, err
 }
 
 // explainStatus adds to the exit status of a job what a shell would not know.
