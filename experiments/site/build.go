@@ -61,6 +61,11 @@ func (s *site) build(ctx context.Context) error {
 	media := s.manual[makePackage] + mediaScript
 	if s.walk > 0 {
 		media = walkMediaScript
+	} else if s.rootless {
+		media = rootlessMediaScript
+		if err := s.fillRootlessMedia(ctx); err != nil {
+			return err
+		}
 	}
 	var root string
 	all, building := errgroup.WithContext(ctx)

@@ -6,7 +6,7 @@
 // times under two layers of emulation mean nothing. The machines' clocks run at a third of real time, see
 // scripts/slowclock.c.
 //
-//	go run ./experiments/site [-kernels 6.1,6.12] [-short] [-reboot] [-huge] [-walk STEPS] [-o json]
+//	go run ./experiments/site [-kernels 6.1,6.12] [-short] [-reboot] [-huge] [-rootless] [-walk STEPS] [-o json]
 //
 // Run it as root, at the top of the source tree. It keeps the machines' root file system in build/site.
 package main
@@ -27,14 +27,15 @@ import (
 
 // options holds the flags.
 type options struct {
-	source  string   // top of the source tree
-	kernels []string // one for each machine
-	short   bool
-	hold    bool
-	reboot  bool
-	huge    bool
-	walk    int // steps of the random walk; 0: the usual run
-	seed    uint64
+	source   string   // top of the source tree
+	kernels  []string // one for each machine
+	short    bool
+	hold     bool
+	reboot   bool
+	huge     bool
+	rootless bool
+	walk     int // steps of the random walk; 0: the usual run
+	seed     uint64
 }
 
 func main() { os.Exit(result.Main("site", run)) }
@@ -48,6 +49,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	flags.BoolVar(&o.hold, "hold", false, "after a failure, keep the machines running until Ctrl-C")
 	flags.BoolVar(&o.huge, "huge", false, "only count the huge pages and nested faults of a new installation")
 	flags.BoolVar(&o.reboot, "reboot", false, "only reboot each machine under a cluster that spans both")
+	flags.BoolVar(&o.rootless, "rootless", false, "only run a job of a user who has nothing but the bundle")
 	flags.IntVar(&o.walk, "walk", 0, "only take so many `steps` of experiments/walk under KVM, on the first kernel")
 	flags.Uint64Var(&o.seed, "seed", 4, "the seed of that walk")
 	asJSON, err := result.ParseFlags(flags, args, func() error {
@@ -58,6 +60,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		}
 		if o.reboot && (len(o.kernels) < len(hostNames) || o.walk != 0) {
 			return errors.New("-reboot needs two kernels, and excludes -walk")
+		}
+		if o.rootless && (o.reboot || o.huge || o.walk != 0) {
+			return errors.New("-rootless excludes -reboot, -huge and -walk")
 		}
 		if o.walk < 0 {
 			return fmt.Errorf("-walk %d: must not be negative", o.walk)

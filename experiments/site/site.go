@@ -29,6 +29,7 @@ type site struct {
 	manual   manual
 	machines []*machine
 	head     *machine
+	job      string   // the ID of that which rootlessSteps lead
 	shown    []string // what the run has proved so far
 }
 
@@ -92,6 +93,8 @@ func perform(ctx context.Context, o options, progress io.Writer) (shown []string
 		chosen = rebootSteps
 	} else if s.huge {
 		chosen = hugeSteps
+	} else if s.rootless {
+		chosen = rootlessSteps
 	}
 	for _, st := range chosen {
 		if st.long && s.short {

@@ -29,6 +29,15 @@ func TestLong_Reboot(t *testing.T) {
 	}
 }
 
+// TestLong_RootlessKVM runs a job on two machines without an installation. It takes about 14 minutes.
+func TestLong_RootlessKVM(t *testing.T) {
+	mustrun.Need(t, mustrun.Root, mustrun.Site, mustrun.GuestImage)
+	o := options{source: source, kernels: []string{"6.1", "6.1"}, rootless: true}
+	if _, err := perform(t.Context(), o, t.Output()); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // TestManual_EveryCommandIsRun finds commands in docs/install.md that no run would try.
 func TestManual_EveryCommandIsRun(t *testing.T) {
 	m, err := readManual(source)

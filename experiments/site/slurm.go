@@ -40,9 +40,10 @@ systemctl kill --signal=HUP systemd-logind
 systemctl start munge
 `
 
-func (s *site) installSlurm(ctx context.Context) error {
+// startSlurm returns when all nodes are idle. Before that, they run a script that may change slurm.conf.
+func (s *site) startSlurm(ctx context.Context, script string) error {
 	nodes := strings.Join(hostNames[:len(s.machines)], ",")
-	if err := s.everywhere(ctx, fmt.Sprintf(slurmScript, nodes)+s.manual[slurmHook]); err != nil {
+	if err := s.everywhere(ctx, fmt.Sprintf(slurmScript, nodes)+script); err != nil {
 		return err
 	}
 	if err := s.head.do(ctx, "systemctl start slurmctld"); err != nil {
@@ -51,8 +52,11 @@ func (s *site) installSlurm(ctx context.Context) error {
 	if err := s.everywhere(ctx, "systemctl start slurmd"); err != nil {
 		return err
 	}
-	err := await(ctx, func() error { return s.head.do(ctx, `test "$(sinfo --noheader --format=%T)" = idle`) })
-	if err != nil {
+	return await(ctx, func() error { return s.head.do(ctx, `test "$(sinfo --noheader --format=%T)" = idle`) })
+}
+
+func (s *site) installSlurm(ctx context.Context) error {
+	if err := s.startSlurm(ctx, s.manual[slurmHook]); err != nil {
 		return err
 	}
 	if err := s.everywhere(ctx, s.manual[slurmDoctor]); err != nil {
