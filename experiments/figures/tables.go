@@ -168,6 +168,13 @@ var details = map[string]table{
 		{"every 2 s", only("scenario=failures, every 2s", spread("allocated_s"))},
 		{"every 40 s", only("scenario=failures, every 40s", spread("allocated_s"))},
 	}},
+	"rootless": {result: "rootless", command: "rootless", by: []string{"figure"}, columns: []column{
+		{"figure", label("figure")},
+		{"own daemons", spread("own")},
+		{"installation", spread("installed")},
+		{"ratio", spread("ratio")},
+		{"n", samples("own")},
+	}},
 	"matrix": {result: "matrix", command: "matrix", columns: []column{
 		{"cells", count},
 		{"with findings", only("findings=*", count)},
