@@ -225,9 +225,9 @@ func (s *Site) slurmConf() string {
 	if s.HasCgroups() {
 		confinement = "ProctrackType=proctrack/cgroup\nTaskPlugin=task/cgroup"
 	}
-	memory := "512"
+	memory := 512 // MiB for each processor
 	if s.Rootless() {
-		memory = "768" // a job's daemons count against it
+		memory = 768 // a job's daemons count against it
 	}
 	var requeues string
 	if Expedites() {
@@ -244,7 +244,7 @@ SlurmdLogFile=DIR/log/slurmd-%n.log
 SlurmdParameters=config_overrides
 SelectType=select/cons_tres
 SelectTypeParameters=CR_Core_Memory
-DefMemPerCPU=`+memory+`
+DefMemPerCPU=`+fmt.Sprint(memory)+`
 PreemptType=preempt/partition_prio
 PreemptMode=REQUEUE
 ReturnToService=2
@@ -255,7 +255,7 @@ SchedulerParameters=bf_interval=2,sched_interval=1,batch_sched_delay=0`+requeues
 `+confinement+`
 # All nodes share one clock, so credentials may expire soon. A requeued job then waits 11 s.
 AuthInfo=cred_expire=10
-NodeName=n[1-3] CPUs=16 RealMemory=8192
+NodeName=n[1-3] CPUs=16 RealMemory=`+fmt.Sprint(16*memory)+`
 PartitionName=main Nodes=ALL Default=YES DefaultTime=30 PriorityTier=1 GraceTime=60
 PartitionName=urgent Nodes=ALL DefaultTime=5 PriorityTier=2 PreemptMode=OFF
 `, "DIR", s.dir) + s.cfg.Settings
