@@ -161,7 +161,8 @@ grep -q '"taken_bytes": *[1-9]' ~/report; touch guests/go.3`); err != nil {
 		return err
 	}
 	said, err := asUser(ctx, s.head, fmt.Sprintf(`cat %s; scontrol show job %s | grep -q JobState=COMPLETED
-test -s native/task.%d; diff -r native guests; test -z "$(ls private/jobs)"`,
+if grep 'not final' %[1]s; then exit 1; fi
+test -s native/task.%[3]d; diff -r native guests; test -z "$(ls private/jobs)"`,
 		jobOutput(s.job), s.job, len(s.machines)-1))
 	if err == nil {
 		s.note("the job has printed:\n%s", said)

@@ -159,6 +159,7 @@ func noEnvironment(t *trial) {
 	j.work = usual
 	j.resumes(j.working().step(), func() { t.admin("scontrol", "requeue", j.id) })
 	j.succeedsAlone(j.id)
+	j.hasRepeatedNothing()
 }
 
 // fullMemory: the guest fills its memory with data that cannot be compressed. It, the daemons and a checkpoint fit into

@@ -25,6 +25,7 @@ import (
 	"fermata/internal/siteport"
 	"fermata/nodeagent/admission"
 	"fermata/protocol/fault"
+	"fermata/protocol/wait"
 )
 
 // The lines that an anchor prints for the process that has launched it.
@@ -93,6 +94,9 @@ func (a anchor) run(ctx context.Context, jobs admission.Dir) error {
 	return lock.AwaitIdle(ctx) // if it ended now, the batch system would kill the guests
 }
 
+// lastWordBudget is how long an agent without guests waits for the process that leads its job to dismiss it.
+const lastWordBudget = 15 * time.Second
+
 // runPrivately is run for a job that brings its own agents. Without the process that leads it, they have no
 // coordinator, so they end with that.
 func (a anchor) runPrivately(ctx context.Context, ticket string) (err error) {
@@ -127,6 +131,9 @@ func (a anchor) runPrivately(ctx context.Context, ticket string) (err error) {
 	}
 	a.awaitDismissal(needed, node.Jobs)
 	_ = lock.AwaitIdle(needed) // the agent ends in any case
+	if a.untilEOF {            // after a last checkpoint, the coordinator has yet to hear that the guests have ended
+		_ = wait.For(needed, lastWordBudget)
+	}
 	return stop()
 }
 
