@@ -1,7 +1,7 @@
 // Command rootless compares a job that brings its own daemons with the same job in an installation.
 //
-// Two real Slurms run side by side: one with an installed Fermata, and one whose user has only the bundle. In each turn,
-// both get a job of "fermata run" on two nodes, which prints a line ten times a second. Each job is requeued once, and
+// Two real Slurms run side by side: one with an installed Fermata, and one whose user has only the bundle. In each
+// turn, both get a job of "fermata run" on two nodes, which prints ten lines a second. Each job is requeued once, and
 // held meanwhile, so that only one runs at a time. Every other turn has the opposite order. Both times run from the
 // start of the batch script until a new line is in the job's output. The image is in the cache by then.
 //
@@ -9,8 +9,8 @@
 // installation has userfaultfd, and so restarts lazily.
 //
 // The memory is the peak of the sum over the job's processes on one node, without QEMU and the guests' memory. It
-// includes the copies of pages that a checkpoint takes. Here all nodes share the pages of a program, which makes PSS too
-// small. So the figure "alone" counts each program's pages in full, as on a machine of its own.
+// includes the copies of pages that a checkpoint takes. Here all nodes share the pages of a program, which makes PSS
+// too small. So the figure "alone" counts each program's pages in full, as on a machine of its own.
 package main
 
 import (

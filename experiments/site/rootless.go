@@ -58,8 +58,8 @@ for phase in 1 2 3; do
 done
 `
 	// ownBatch waits long for everything, because the machines are slow.
-	ownBatch = "exec " + bundled + " run --private-dir /shared/" + jobUser + "/private --interval never --memory 256MiB " +
-		"--patience 10m /media/site/image sh script"
+	ownBatch = "exec " + bundled + " run --private-dir /shared/" + jobUser + "/private --interval never " +
+		"--memory 256MiB --patience 10m /media/site/image sh script"
 )
 
 // startPlainSlurm also removes the machines' QEMU, so that only that of the bundle is left.

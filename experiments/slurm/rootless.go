@@ -136,7 +136,8 @@ func neighbours(t *trial) {
 
 // severalSteps: a job is requeued in the second of three commands. None may do its work twice.
 func severalSteps(t *trial) {
-	script := "#!/bin/sh -e\n"
+	// If the shell died of SIGTERM, Slurm would kill the job's coordinator during its last checkpoint.
+	script := "#!/bin/sh -e\ntrap : TERM\n"
 	works := []work{{steps: 2}, usual, short}
 	for _, w := range works {
 		script += "fermata slurm run " + t.write(site.Bob, w.spec(t.GuestDir)) + "\n"
@@ -217,7 +218,7 @@ func plainPreemption(t *trial) {
 // killed: no process of a job gets to clean up. They all end, and the user's next job removes their files.
 func killed(t *trial) {
 	nodes := []string{"n1", "n2"}
-	j := t.submit(site.Alice, work{steps: 400}, "--nodelist=n1,n2", "--no-requeue", "--export=ALL,TMPDIR=/tmp").working()
+	j := t.submit(site.Alice, work{steps: 400}, "--nodelist=n1,n2", "--no-requeue").working()
 	var ours, guests []int
 	for _, node := range nodes {
 		ours, guests = append(ours, j.processes(node, "bin/fermata ")...), append(guests, j.processes(node, "qemu-")...)

@@ -29,7 +29,8 @@ func (s *Site) unpackBundle(ctx context.Context) error {
 	if s.cfg.Fermata != "" {
 		return errors.New("a rootless site builds its bundle from this tree, and takes no other binary")
 	}
-	if _, err := deb.Output(ctx, s.dir, "sh", append([]string{"-ec", hideScript, "sh", Head}, Nodes...)...); err != nil {
+	args := append([]string{"-ec", hideScript, "sh", Head}, Nodes...)
+	if _, err := deb.Output(ctx, s.dir, "sh", args...); err != nil {
 		return err
 	}
 	return bundle.Tree(ctx, s.Outside(filepath.Dir(filepath.Dir(Bundled))))

@@ -56,8 +56,8 @@ func (r *runner) containerSpec() (*spec.Spec, error) {
 	if err != nil && flags.Memory == "" && r.own.home != "" {
 		flags.Memory = "1GiB"
 		if _, other := flags.SpecFor(first); other == nil { // so the size is to blame, which the user has not given
-			return nil, fault.WithHint(fault.New(fault.Invalid, "the job's %d MiB on a node leave no room for a container "+
-				"beside QEMU and the job's own daemons", r.own.granted().MemoryBytes>>20),
+			return nil, fault.WithHint(fault.New(fault.Invalid, "the job's %d MiB on a node leave no room for a "+
+				"container beside QEMU and the job's own daemons", r.own.granted().MemoryBytes>>20),
 				"ask for 700 MiB or more, as with sbatch --mem")
 		}
 	}
