@@ -2,7 +2,6 @@ package main
 
 import (
 	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -36,10 +35,7 @@ func (t *trial) writeImage() {
 	home := t.Home(site.Alice)
 	work := t.alice("d=$(mktemp -d $PWD/image.XXXXXX); mkdir -p $d/empty/etc; echo $d")
 	t.must(containers.Write(t.ctx, filepath.Join(work, "image"), v1.Config{}, filepath.Join(work, "empty")))
-	t.admin("chmod", "-R", "a+rX", work)
-	if err := os.Rename(filepath.Join(work, "image"), filepath.Join(home, "image")); !errors.Is(err, fs.ErrExist) {
-		t.must(err)
-	}
+	t.admin("sh", "-ec", `chmod -R a+rX "$1"; mv -T "$1/image" "$2" || test -d "$2"`, "sh", work, home+"/image")
 }
 
 // alice runs a script in her home.
