@@ -29,7 +29,9 @@ func TestLong_JobBinds(t *testing.T) { wantNoFindings(t, "-scenarios=binds") }
 // TestLong_JobFromCloudImage takes about 6 minutes.
 func TestLong_JobFromCloudImage(t *testing.T) { wantNoFindings(t, "-scenarios=cloud image") }
 
-func TestRun_Rootless(t *testing.T) { wantNoFindings(t, "-rootless", "-scenarios=key,unshared,too small") }
+func TestRun_Rootless(t *testing.T) {
+	wantNoFindings(t, "-rootless", "-scenarios=key,unshared,too small")
+}
 
 // TestLong_RootlessJobs has jobs that share the nodes, and no installation. It takes about 6 minutes.
 func TestLong_RootlessJobs(t *testing.T) {
