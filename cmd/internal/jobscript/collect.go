@@ -134,11 +134,17 @@ func (r *run) adaptToEarlierRelease(ctx context.Context, cfg *results.Config) {
 }
 
 func (r *run) report(report results.Report, dir string) error {
-	if report.Files > 0 {
-		r.Notice("copied the results to %s (files: %d, bytes: %d)", dir, report.Files, report.Bytes)
-	}
 	for i, name := range report.Arrived {
 		report.Arrived[i] = r.onHost(name)
+	}
+	// A tree such as the home is far above the place where the user looks.
+	outside := func(name string) bool { return !isWithin(r.HostDir, name) }
+	if len(report.Arrived) > 0 && len(report.Arrived) >= int(report.Files) && isWithin(dir, r.HostDir) &&
+		!slices.ContainsFunc(report.Arrived, outside) {
+		dir = r.HostDir
+	}
+	if report.Files > 0 {
+		r.Notice("copied the results to %s (files: %d, bytes: %d)", dir, report.Files, report.Bytes)
 	}
 	if r.Delivered != nil {
 		r.Delivered(report.Arrived)
