@@ -192,7 +192,7 @@ func (w workstation) wantLog(want string) {
 }
 
 func TestWorkstation_TheSameCommandContinues(t *testing.T) {
-	w := newWorkstation(t, 61731)
+	w := newWorkstation(t, 61741)
 	w.begin().ends(fault.Denied.ExitCode(), `cannot use KVM.*--accel tcg`)
 	first := w.begin(emulated...).prints("begun\n")
 	w.begin(emulated...).ends(fault.Exists.ExitCode(), `runs a job with this key`)
@@ -209,7 +209,7 @@ func TestWorkstation_TheSameCommandContinues(t *testing.T) {
 
 // It takes about 3 minutes.
 func TestLong_Workstation_MeetsTrouble(t *testing.T) {
-	w := newWorkstation(t, 61732)
+	w := newWorkstation(t, 61742)
 	w.begin(emulated...).prints("begun\n").gets(syscall.SIGHUP).ends(paused, "took ")
 	w.begin(emulated...).prints("restarted").gets(syscall.SIGKILL).ends(-1, "")
 	w.awaitNoProcess()
@@ -256,7 +256,7 @@ func (w workstation) signal(text string, signal syscall.Signal) {
 
 // The launcher passes no input on, as that of PBS. It takes about 2 minutes.
 func TestLong_OwnDaemons_EndTogether(t *testing.T) {
-	w := newWorkstation(t, 61733)
+	w := newWorkstation(t, 61743)
 	job := append([]string{"--job=1", "--launcher=env", "--requeue=echo again"}, emulated...)
 	w.begin(job...).prints("begun\n").gets(syscall.SIGUSR1).ends(paused, "(?s)took .*again")
 	w.begin(job...).prints("restarted").gets(syscall.SIGKILL).ends(-1, "")

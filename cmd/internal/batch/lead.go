@@ -85,6 +85,9 @@ func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, err
 			} else if w != attempt.Continued {
 				r.script.Stdin.Doubt()
 			}
+			if s == os.Interrupt && r.local {
+				r.env.Notice("interrupted: the job is being saved")
+			}
 			warn(warningOf(s))
 		}
 	}()

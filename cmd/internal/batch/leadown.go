@@ -21,6 +21,11 @@ import (
 
 // runPrivately leads and concludes an attempt with the job's own daemons.
 func (r *runner) runPrivately(ctx context.Context) error {
+	if r.own.place.Saved && !r.own.keyGiven { // before a restart makes it look as if the command went on
+		if err := r.compareLocal(); err != nil {
+			return err
+		}
+	}
 	debug.FreeOSMemory() // the guests need what the conversion of their images has taken
 	softlimit.Lift()     // for etcd; the command has its limits by now
 	shares := private.ForGuests(r.own.granted()).Each()

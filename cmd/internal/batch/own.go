@@ -6,7 +6,9 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"strings"
 	"sync"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -51,7 +53,7 @@ type place struct {
 
 func (o *own) addFlags(c *cobra.Command) {
 	c.Flags().StringVar(&o.dir, "private-dir", "", "`DIR` for the job's own daemons")
-	c.Flags().StringVar(&o.device, "interface", "", "network `DEVICE` for those, such as ib0")
+	c.Flags().StringVar(&o.device, "interface", "", "network `DEVICE` for the job's own daemons")
 }
 
 // bringsOwn reports whether the job has no installation to ask. Root has no other way, because guests never run as root.
@@ -157,4 +159,14 @@ func (r *runner) accelerate(s *spec.Spec) error {
 		return nil
 	}
 	return rootless.NeedKVM()
+}
+
+// explainFull adds a remedy to an error of the cache in the private directory.
+func (o *own) explainFull(err error) error {
+	if o.home == "" || !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) ||
+		!strings.Contains(err.Error(), string(o.home)) {
+		return err
+	}
+	return fault.WithHint(err, "your private directory needs room for the image and two checkpoints; "+
+		"name another with --private-dir or "+rootless.EnvHome)
 }

@@ -211,7 +211,7 @@ func (r *runner) run(ctx context.Context) (err error) {
 		refusal = r.chooseSite()
 	}
 	if err == nil && (refusal == nil || !r.bringsOwn()) { // or else it has no cache
-		err = r.prepare(ctx)
+		err = r.own.explainFull(r.prepare(ctx))
 	}
 	if err != nil {
 		r.leaveStep(step{Paused: ctx.Err() != nil})
@@ -311,8 +311,12 @@ func (r *runner) resubmit(ctx context.Context) error {
 
 // leave ends a job that another job has to continue.
 func (r *runner) leave() error {
-	if r.local {
-		r.env.Notice("the same command in this directory continues from the newest checkpoint; with --fresh, it begins anew")
+	if r.local && r.own.place.Saved {
+		r.env.Notice("the same command in this directory continues from the newest checkpoint; " +
+			"with --fresh, it begins anew")
+		return app.Status(exitPaused)
+	} else if r.local {
+		r.env.Notice("the job has no checkpoint yet, so the same command begins anew")
 		return app.Status(exitPaused)
 	}
 	if r.key != "" {

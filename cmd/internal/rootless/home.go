@@ -50,6 +50,9 @@ func placeOf(dir string) safepath.Place {
 // change. Others may be allowed to list it, because all that Fermata puts there is closed to them.
 func (h Home) Make() error {
 	dir := string(h)
+	if err := placeOf(dir).Check(); fault.ClassOf(err) == fault.Denied { // before anything is made there
+		return err
+	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fault.WithHint(fault.Wrap(fault.Denied, err, "make the private directory"), placeOf(dir).Elsewhere)
 	}

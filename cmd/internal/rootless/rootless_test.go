@@ -51,6 +51,14 @@ func TestHome_RefusesWhatOthersCouldHaveMade(t *testing.T) {
 	}
 }
 
+func TestHome_MakesNothingInAPlaceThatItRefuses(t *testing.T) {
+	open := t.TempDir()
+	noErr(t, os.Chmod(open, 0o777))
+	if err := Home(open + "/a").Make(); err == nil || exists(open+"/a") {
+		t.Errorf("it has made the directory: %v", err)
+	}
+}
+
 func TestScratch_LastsAsLongAsSomebodyHasIt(t *testing.T) {
 	p := Places{Memory: t.TempDir(), Disk: t.TempDir()}
 	open := func(name string) *Scratch {

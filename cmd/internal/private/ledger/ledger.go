@@ -128,7 +128,8 @@ func (l *Ledger) take(ctx context.Context, c Claim) error {
 func (l *Ledger) contest(ctx context.Context, last entry, c Claim) error {
 	h := last.Holder
 	runs := fault.WithHint(fault.New(fault.Exists, "process %d on %s runs a job with this key",
-		h.Process.PID, text.Shown(h.Host)), "wait for it, or choose another --key")
+		h.Process.PID, text.Shown(h.Host)),
+		"wait for it, because it may be taking its last checkpoint; another --key begins a second job")
 	switch {
 	case h.Token == l.own.Token, h.Job == c.Job && h.Restarts < c.Restarts:
 		return nil
