@@ -136,8 +136,8 @@ func neighbours(t *trial) {
 
 // severalSteps: a job is requeued in the second of three commands. None may do its work twice.
 func severalSteps(t *trial) {
-	// If the shell died of SIGTERM, Slurm would kill the job's coordinator during its last checkpoint.
-	script := "#!/bin/sh -e\ntrap : TERM\n"
+	// The shell dies of SIGTERM, and Slurm kills the job's coordinator with it. An anchor takes the last checkpoint.
+	script := "#!/bin/sh -e\n"
 	works := []work{{steps: 2}, usual, short}
 	for _, w := range works {
 		script += "fermata slurm run " + t.write(site.Bob, w.spec(t.GuestDir)) + "\n"

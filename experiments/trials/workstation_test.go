@@ -254,11 +254,14 @@ func (w workstation) signal(text string, signal syscall.Signal) {
 	}
 }
 
-// The launcher passes no input on, as that of PBS. It takes about 2 minutes.
+// The launcher passes no input on, as that of PBS. It takes about 3 minutes.
 func TestLong_OwnDaemons_EndTogether(t *testing.T) {
 	w := newWorkstation(t, 61743)
 	job := append([]string{"--job=1", "--launcher=env", "--requeue=echo again"}, emulated...)
-	w.begin(job...).prints("begun\n").gets(syscall.SIGUSR1).ends(paused, "(?s)took .*again")
+	first := w.begin(job...).prints("begun\n").gets(syscall.SIGSTOP)
+	w.signal("job\x00anchor", syscall.SIGTERM) // as Slurm does to a script without exec
+	first.gets(syscall.SIGKILL).ends(-1, "")
+	w.awaitNoProcess()
 	w.begin(job...).prints("restarted").gets(syscall.SIGKILL).ends(-1, "")
 	w.awaitNoProcess()
 

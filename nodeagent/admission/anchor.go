@@ -70,11 +70,19 @@ func (l Lock) Anchored(attempt int64) (bool, error) {
 // AwaitIdle waits until the job has neither guests nor its leading process on this node.
 func (l Lock) AwaitIdle(ctx context.Context) error {
 	return wait.Until(ctx, pollPause, func() (bool, error) {
-		lead := unix.Flock_t{Type: unix.F_WRLCK, Start: leadByte, Len: 1}
-		err := unix.FcntlFlock(l.file.Fd(), unix.F_GETLK, &lead)
-		return lead.Type == unix.F_UNLCK && len(l.job.guests()) == 0, err
+		led, err := l.Anchored(leadByte)
+		return !led && len(l.job.guests()) == 0, err
 	})
 }
+
+// Led reports whether another process on this node leads the job.
+func (l Lock) Led() bool {
+	led, _ := l.Anchored(leadByte) // it fails only for a closed file
+	return led
+}
+
+// HasGuests reports whether the job has any on this node.
+func (l Lock) HasGuests() bool { return len(l.job.guests()) > 0 }
 
 // Attempt returns the attempt whose anchor runs, and the anchor's process ID. The attempt is nil if there is none.
 func (j Job) Attempt() (attempt *api.Job, pid int, err error) {

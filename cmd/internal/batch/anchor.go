@@ -90,15 +90,17 @@ func (a anchor) run(ctx context.Context, jobs admission.Dir) error {
 		return err
 	}
 	defer lock.Close()
-	a.awaitDismissal(a.untilInputEnds(ctx), jobs)
+	if led := lock.Led(); a.awaitDismissal(a.untilInputEnds(ctx), jobs, lock) && led {
+		a.standIn(ctx, jobs, lock, nil)
+	}
 	return lock.AwaitIdle(ctx) // if it ended now, the batch system would kill the guests
 }
 
 // lastWordBudget is how long an agent without guests waits for the process that leads its job to dismiss it.
 const lastWordBudget = 15 * time.Second
 
-// runPrivately is run for a job that brings its own agents. Without the process that leads it, they have no
-// coordinator, so they end with that.
+// runPrivately is run for a job that brings its own agents. They end with the coordinator, which runs in the
+// process that leads the job.
 func (a anchor) runPrivately(ctx context.Context, ticket string) (err error) {
 	if ticket, err = url.QueryUnescape(ticket); err != nil {
 		return app.Usage(err)
@@ -117,22 +119,33 @@ func (a anchor) runPrivately(ctx context.Context, ticket string) (err error) {
 		return err
 	}
 	defer lock.Close()
-	needed, giveUp := context.WithCancel(a.untilInputEnds(ctx))
+	needed, giveUp := context.WithCancel(ctx)
 	defer giveUp()
+	led := lock.Led()
 	stop, err := node.StartAgent(a.env.Getenv, giveUp)
 	if err != nil {
 		return err
 	}
-	if !a.untilEOF {
-		go func() { // it ends with the process
-			node.AwaitCoordinatorsEnd(needed)
-			giveUp()
-		}()
+	watchCoordinator := func() { // it ends with the process
+		node.AwaitCoordinatorsEnd(needed)
+		giveUp()
 	}
-	a.awaitDismissal(needed, node.Jobs)
+	if !a.untilEOF {
+		go watchCoordinator()
+	}
+	input := a.untilInputEnds(needed)
+	if !a.awaitDismissal(input, node.Jobs, lock) {
+		return stop()
+	}
+	if a.untilEOF { // the launcher may be killed before the last checkpoint, so its end no longer counts
+		go watchCoordinator()
+	}
+	if led {
+		a.standIn(needed, node.Jobs, lock, node)
+	}
 	_ = lock.AwaitIdle(needed) // the agent ends in any case
 	if a.untilEOF {            // after a last checkpoint, the coordinator has yet to hear that the guests have ended
-		_ = wait.For(needed, lastWordBudget)
+		_ = wait.For(input, lastWordBudget)
 	}
 	return stop()
 }
@@ -169,22 +182,31 @@ func (a anchor) untilInputEnds(ctx context.Context) context.Context {
 	return ctx
 }
 
-// awaitDismissal reports warnings until one ends the job, ctx ends, or the job is no longer admitted.
-func (a anchor) awaitDismissal(ctx context.Context, jobs admission.Dir) {
-	for {
+// signalLag is how much later than the end of its input an anchor may get the signal that has caused it.
+const signalLag = 2 * time.Second
+
+// awaitDismissal reports warnings until one ends the job, ctx ends, or the job is no longer admitted. It returns true in
+// the first case.
+func (a anchor) awaitDismissal(ctx context.Context, jobs admission.Dir, lock admission.Lock) (terminated bool) {
+	var late <-chan time.Time
+	for ended := ctx.Done(); ; {
 		select {
-		case <-ctx.Done():
-			return
+		case <-ended:
+			if ended, late = nil, time.After(signalLag); !lock.HasGuests() {
+				return false
+			}
+		case <-late:
+			return false
 		case <-time.After(time.Second):
 			if _, err := jobs.Find(a.id); errors.Is(err, fs.ErrNotExist) {
-				return
+				return false
 			}
 		case s := <-a.signals:
 			if s == syscall.SIGUSR1 {
 				fmt.Fprintln(a.env.Stdout, saysWalltime)
 			} else if s == syscall.SIGTERM || s == os.Interrupt {
 				fmt.Fprintln(a.env.Stdout, saysTerminate)
-				return
+				return true
 			}
 		}
 	}

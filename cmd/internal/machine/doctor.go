@@ -41,7 +41,7 @@ check is marked fail!, a daemon cannot work here, and the exit status is 7
 Run as root, it checks the machine for an installation. Run as an ordinary user,
 it says whether you can run jobs and a lab without root, and checks your private
 directory. It ends with the lines to send to the administrator, if you lack KVM
-or live checkpoints. It then reads no settings of daemons, unless you give --dir.
+or live checkpoints. It then reads no daemon's settings, unless you give --dir.
 
 The command launches a small guest, takes checkpoints and restarts it. For that,
 it starts an agent of its own with the settings in agent.yaml, and removes

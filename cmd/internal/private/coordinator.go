@@ -51,7 +51,7 @@ func coordinate(ctx context.Context, n *Node, l *ledger.Ledger, record ledger.Re
 		return nil, err
 	}
 	log := hclog.New(&hclog.LoggerOptions{Name: "coordinator", Output: logFile})
-	// Nobody reads the data of this etcd again, because the next attempt has the ledger.
+	// The data of this etcd need not outlast the machine, because the next attempt has the ledger.
 	etcd, err := etcdembed.New(etcdembed.Config{
 		Dir: n.path("etcd"), Listen: "127.0.0.1:0", Identity: id, UnsafeNoFsync: true, Logger: log.Named("etcd"),
 	})
@@ -66,6 +66,9 @@ func coordinate(ctx context.Context, n *Node, l *ledger.Ledger, record ledger.Re
 		defer close(c.stopped)
 		err := etcd.Run(context.WithoutCancel(ctx), func(running context.Context, client *clientv3.Client) error {
 			defer context.AfterFunc(running, c.stop)()
+			if err := etcdstore.EndEarlier(running, client, ""); err != nil { // see Revive
+				return err
+			}
 			built, err := c.assemble(client, n, id, owningStore{ledger.Store{Ledger: l}, own}, record, log)
 			if err != nil {
 				return err

@@ -110,16 +110,35 @@ func (n *Node) issue(role identity.Role) (*identity.Identity, error) {
 	return identity.Load(files.Cert, files.Key, files.CA)
 }
 
-// AwaitCoordinatorsEnd returns when the coordinator's machine says that nothing listens at its port, or ctx ends.
+// revivalTime is how long the port of a coordinator may be closed before Revive has opened it again.
+const revivalTime = 10 * time.Second
+
+// AwaitCoordinatorsEnd returns when the coordinator's machine has said for some time that nothing listens at its port,
+// or ctx ends.
 func (n *Node) AwaitCoordinatorsEnd(ctx context.Context) {
-	_ = wait.Until(ctx, 200*time.Millisecond, func() (bool, error) {
-		c, err := new(net.Dialer).DialContext(ctx, "tcp", n.ticket.Coordinator.String())
+	const pause = 200 * time.Millisecond
+	var closed time.Duration
+	_ = wait.Until(ctx, pause, func() (bool, error) {
+		c, err := n.dial(ctx)
 		if err == nil { // the coordinator waits for a handshake for two minutes
-			defer func() { _ = c.Close() }() // nothing was written
 			_ = wait.ForIO(ctx, c.SetDeadline, func() error { _, err := c.Read(make([]byte, 1)); return err })
+			_ = c.Close() // nothing was written
 		}
-		return errors.Is(err, unix.ECONNREFUSED), nil
+		if closed += pause; !errors.Is(err, unix.ECONNREFUSED) {
+			closed = 0
+		}
+		return closed > revivalTime, nil
 	})
+}
+
+// CoordinatorListens reports whether the coordinator's port is open.
+func (n *Node) CoordinatorListens(ctx context.Context) bool {
+	c, err := n.dial(ctx)
+	return err == nil && c.Close() == nil
+}
+
+func (n *Node) dial(ctx context.Context) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "tcp", n.ticket.Coordinator.String())
 }
 
 // Close removes the attempt from this node, unless another process of it is still there.

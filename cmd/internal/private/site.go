@@ -95,13 +95,33 @@ func Open(ctx context.Context, cfg Config) (_ *Site, err error) {
 	if s.ledger, err = ledger.Take(ctx, filepath.Join(s.dir, ledgerDir), cfg.claim(), ledger.Usual); err != nil {
 		return nil, err
 	}
-	watch, stop := context.WithCancel(context.WithoutCancel(ctx))
-	s.stopWatching = stop
-	s.watching.Go(func() { s.ledger.Watch(watch) })
+	s.watch(ctx)
 	if err := s.open(ctx, cfg); err != nil {
 		_ = errors.Join(s.Stop(ctx, false), s.Leave(ctx)) // they would only report the same trouble
 		return nil, err
 	}
+	return s, nil
+}
+
+func (s *Site) watch(ctx context.Context) {
+	ctx, s.stopWatching = context.WithCancel(context.WithoutCancel(ctx))
+	s.watching.Go(func() { s.ledger.Watch(ctx) })
+}
+
+// Revive runs the coordinator of a leading process that has been killed on this node, with the etcd that it has left.
+// The Site has no Node.
+//
+// On error: the class is denied if the attempt has ended, and busy if that process is still there.
+func (n *Node) Revive(ctx context.Context) (_ *Site, err error) {
+	s := &Site{dir: filepath.Dir(n.ticket.dir)}
+	token := strings.TrimPrefix(filepath.Base(n.ticket.dir), attemptPrefix)
+	if s.ledger, err = ledger.Continue(ctx, filepath.Join(s.dir, ledgerDir), token, ledger.Usual); err != nil {
+		return nil, err
+	}
+	if s.coordinator, err = coordinate(ctx, n, s.ledger, ledger.Record{}); err != nil { // etcd has the cluster
+		return nil, err
+	}
+	s.watch(ctx)
 	return s, nil
 }
 

@@ -79,8 +79,7 @@ type Claim struct {
 //
 // On error: the class is exists if another process runs the job, and denied if a later attempt has taken it.
 func Take(ctx context.Context, dir string, c Claim, t Times) (*Ledger, error) {
-	l := &Ledger{dir: directory(dir), times: t, turn: make(chan struct{}, 1)}
-	l.deposed, l.depose = context.WithCancelCause(context.Background())
+	l := newLedger(dir, t)
 	var err error
 	if l.own, err = thisProcess(rand.Text(), c); err != nil {
 		return nil, err
@@ -93,6 +92,35 @@ func Take(ctx context.Context, dir string, c Claim, t Times) (*Ledger, error) {
 		return true, err
 	})
 	return l, err
+}
+
+func newLedger(dir string, t Times) *Ledger {
+	l := &Ledger{dir: directory(dir), times: t, turn: make(chan struct{}, 1)}
+	l.deposed, l.depose = context.WithCancelCause(context.Background())
+	return l
+}
+
+// Continue gives this process the ledger of an attempt whose holder has been killed on this machine.
+//
+// On error: the class is denied if that attempt no longer has the job, and busy if its holder is still there.
+func Continue(ctx context.Context, dir, token string, t Times) (*Ledger, error) {
+	l := newLedger(dir, t)
+	l.own.Token = token
+	return l, l.inTurn(ctx, func() error {
+		last, _, err := l.look()
+		if err == nil {
+			l.own, err = thisProcess(token, Claim{Job: last.Holder.Job, Restarts: last.Holder.Restarts})
+		}
+		switch l.record = last.Record; {
+		case err != nil:
+			return err
+		case last.Ended:
+			return fault.New(fault.Denied, "the attempt has ended")
+		case last.Holder != l.own && last.Holder.state(l.own) != gone:
+			return fault.New(fault.Busy, "process %d still has the job", last.Holder.Process.PID)
+		}
+		return l.write(false)
+	})
 }
 
 func (l *Ledger) take(ctx context.Context, c Claim) error {

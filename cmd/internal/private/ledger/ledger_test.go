@@ -158,6 +158,30 @@ func TestUpdate_LosesNothingWhileAttemptsDeposeEachOther(t *testing.T) {
 	}
 }
 
+func TestContinue_TakesOverOnlyFromAKilledProcess(t *testing.T) {
+	dir := newDir(t)
+	old := take(t, dir, "1", 2)
+	noErr(t, old.Update(t.Context(), count))
+	wantRefusal := func(want fault.Class) {
+		t.Helper()
+		if _, err := Continue(t.Context(), dir, old.Token(), quick); fault.ClassOf(err) != want {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+	change(t, old, onAnotherHost)
+	wantRefusal(fault.Busy)
+	change(t, old, func(h *holder) { h.Host = strings.TrimSuffix(h.Host, "-other"); h.Process.Started++ })
+	l, err := Continue(t.Context(), dir, old.Token(), quick)
+	noErr(t, err)
+	if r, _ := l.Record(t.Context()); r.Epoch != 1 || l.own.Restarts != 2 {
+		t.Errorf("it has %+v as %+v", r, l.own)
+	}
+	noErr(t, l.Release(t.Context()))
+	wantRefusal(fault.Denied)
+	take(t, dir, "1", 3)
+	wantRefusal(fault.Denied)
+}
+
 func TestConfirm_NeverHoldsForTwo(t *testing.T) {
 	dir := newDir(t)
 	old := take(t, dir, "1", 0)
