@@ -186,9 +186,17 @@ func (c *coordination) ending() error {
 	return fault.New(fault.Unavailable, "the job's coordinator has ended: %v", c.err)
 }
 
+// endBudget is several times the ShutdownGrace of the coordinator, after which it has been deposed.
+const endBudget = 5 * time.Second
+
+// end does not wait for connections on which no handshake comes. Any user of the nodes can open one, and gRPC would give
+// it two minutes.
 func (c *coordination) end() {
 	c.stop()
-	<-c.stopped
+	select {
+	case <-c.stopped:
+	case <-time.After(endBudget):
+	}
 }
 
 // WhileServing returns a context that ends when the coordinator does. Its cause is ErrDeposed if another attempt has the

@@ -116,12 +116,11 @@ const revivalTime = 10 * time.Second
 // AwaitCoordinatorsEnd returns when the coordinator's machine has said for some time that nothing listens at its port,
 // or ctx ends.
 func (n *Node) AwaitCoordinatorsEnd(ctx context.Context) {
-	const pause = 200 * time.Millisecond
+	const pause = 2 * time.Second
 	var closed time.Duration
 	_ = wait.Until(ctx, pause, func() (bool, error) {
 		c, err := n.dial(ctx)
-		if err == nil { // the coordinator waits for a handshake for two minutes
-			_ = wait.ForIO(ctx, c.SetDeadline, func() error { _, err := c.Read(make([]byte, 1)); return err })
+		if err == nil {
 			_ = c.Close() // nothing was written
 		}
 		if closed += pause; !errors.Is(err, unix.ECONNREFUSED) {
