@@ -95,10 +95,14 @@ func (f *Fabric) Run(ctx context.Context) error {
 	var handlers errgroup.Group
 	handlers.SetLimit(maxConnections)
 	serving, stop := context.WithCancel(ctx)
-	release := context.AfterFunc(serving, func() { _ = f.cfg.Listener.Close() })
-	defer release()
+	closed := make(chan struct{})
+	context.AfterFunc(serving, func() {
+		defer close(closed)
+		_ = f.cfg.Listener.Close()
+	})
 	err := f.accept(serving, &handlers)
 	stop()
+	<-closed // a last connection may have ended accept before that
 	if err := errors.Join(err, f.shutdown(), handlers.Wait()); err != nil {
 		return fmt.Errorf("run fabric: %w", err)
 	}
