@@ -97,16 +97,6 @@ func newTerminal(t *testing.T, nodes int, change func(*labrun.Lab)) (terminal, *
 	return term, lab
 }
 
-// newContainerTerminal is newTerminal with a kernel and an init for containers.
-func newContainerTerminal(t *testing.T, nodes int) (terminal, *labrun.Scratch) {
-	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.Tools)
-	term, lab := newTerminal(t, nodes, func(*labrun.Lab) {})
-	kernel, err := containers.Provide(t.Context(), lab.Fermata, mustrun.GuestDir(t))
-	term.check(err)
-	term.env = append(term.env, kernel)
-	return term, lab
-}
-
 // debianImage returns the path of the image that "go run ./experiments/container -build" makes. Tests take it for the
 // one that the pages pull from a registry.
 func (t terminal) debianImage() string {

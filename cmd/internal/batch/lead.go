@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"os/signal"
+	"sync"
 	"syscall"
 	"time"
 
@@ -132,15 +133,17 @@ func (r *runner) awaitNodes(
 	ctx context.Context, a *anchors, held leadership, warnings <-chan attempt.Warning,
 ) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, max(r.patience, time.Minute))
+	var waiting sync.WaitGroup
+	defer waiting.Wait()
 	defer cancel()
 	ready := make(chan error, 1)
-	go func() {
+	waiting.Go(func() {
 		if held.site != nil {
 			ready <- held.site.AwaitAgents(ctx)
 		} else {
 			ready <- r.awaitAnchors(ctx, a, held.lock)
 		}
-	}()
+	})
 	for {
 		select {
 		case err := <-ready:
@@ -150,14 +153,12 @@ func (r *runner) awaitNodes(
 			}
 			return err == nil, err
 		case w := <-warnings:
-			if w == attempt.Continued {
-				continue
-			}
-			cancel()
-			if <-ready; w == attempt.Lost {
+			if w == attempt.Lost {
 				return false, fault.New(fault.Unavailable, "cannot start a process on each node of the job")
 			}
-			return false, nil
+			if w != attempt.Continued {
+				return false, nil
+			}
 		}
 	}
 }

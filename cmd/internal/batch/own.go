@@ -56,7 +56,8 @@ func (o *own) addFlags(c *cobra.Command) {
 	c.Flags().StringVar(&o.device, "interface", "", "network `DEVICE` for the job's own daemons")
 }
 
-// bringsOwn reports whether the job has no installation to ask. Root has no other way, because guests never run as root.
+// bringsOwn reports whether the job has no installation to ask. Root always asks one, because guests never run as
+// root.
 func (r *runner) bringsOwn() bool {
 	return r.local || r.own.dir != "" || os.Geteuid() != 0 && !private.Installed(r.env.Getenv)
 }

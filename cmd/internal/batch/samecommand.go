@@ -17,8 +17,8 @@ import (
 	"fermata/protocol/fault"
 )
 
-// On a workstation, people interrupt a command to change its script or a variable, and then repeat its line. To continue
-// the saved command would give them the results of the old one. So a run notes what it was given.
+// On a workstation, people interrupt a command to change its script or a variable, and then repeat its line. To
+// continue the saved command would give them the results of the old one. So a run notes what it was given.
 
 const givenNote = "given.json"
 

@@ -189,8 +189,8 @@ func (c *coordination) ending() error {
 // endBudget is several times the ShutdownGrace of the coordinator, after which it has been deposed.
 const endBudget = 5 * time.Second
 
-// end does not wait for connections on which no handshake comes. Any user of the nodes can open one, and gRPC would give
-// it two minutes.
+// end does not wait for connections on which no handshake comes. Any user of the nodes can open one, and gRPC would
+// give it two minutes.
 func (c *coordination) end() {
 	c.stop()
 	select {
@@ -199,8 +199,8 @@ func (c *coordination) end() {
 	}
 }
 
-// WhileServing returns a context that ends when the coordinator does. Its cause is ErrDeposed if another attempt has the
-// job, whose files this one must then leave alone.
+// WhileServing returns a context that ends when the coordinator does. Its cause is ErrDeposed if another attempt has
+// the job, whose files this one must then leave alone.
 func (s *Site) WhileServing(ctx context.Context) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {

@@ -100,7 +100,8 @@ func (d directory) append(last, e entry) error {
 	if err != nil {
 		return err
 	}
-	err = atomicfile.Fill(d.path(last.number+1), atomicfile.Options{Durable: true, NoReplace: true}, func(f *os.File) error {
+	exclusive := atomicfile.Options{Durable: true, NoReplace: true}
+	err = atomicfile.Fill(d.path(last.number+1), exclusive, func(f *os.File) error {
 		now, _, err := d.newest()
 		if err == nil && (now.number != last.number || now.Holder.Token != last.Holder.Token) {
 			return errOvertaken

@@ -1,6 +1,6 @@
 // Package ledger decides which attempt has the checkpoints of a job that brings its own coordinator, and keeps what
-// that coordinator's etcd would have to remember for the next one. It needs only a directory that all attempts see, with
-// hard links, but without locks or a common clock.
+// that coordinator's etcd would have to remember for the next one. It needs only a directory that all attempts see,
+// with hard links, but without locks or a common clock.
 //
 // The directory has numbered entries, of which the highest counts. Its writer has the job. To add an entry, a process
 //
