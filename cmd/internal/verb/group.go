@@ -51,10 +51,18 @@ func NeedsSubcommand(group *cobra.Command) {
 // inSubgroups returns the quoted command lines that args would make in the groups below c, for a user who has left
 // out the name of the group.
 func inSubgroups(c *cobra.Command, args []string) (lines []string) {
+	var unfit []string // their commands take no arguments
 	for _, group := range c.Commands() {
-		if line, ok := inGroup(group, args); ok {
+		line, ok := inGroup(group, args)
+		bare := func(sub *cobra.Command) bool { return sub.Use == args[0] }
+		if ok && len(args) > 1 && slices.ContainsFunc(group.Commands(), bare) {
+			unfit = append(unfit, line)
+		} else if ok {
 			lines = append(lines, line)
 		}
+	}
+	if len(lines) == 0 {
+		return unfit
 	}
 	return lines
 }
