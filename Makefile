@@ -171,7 +171,7 @@ package: build/fermata build/tools/nfpm ## build a deb and an rpm package into b
 .PHONY: bundle
 bundle: build/fermata ## build one archive that needs no installation, with QEMU and a kernel, into build/bundle/
 	.ci/install bundle
-	$(GO) run ./experiments/bundle/build build build/bundle
+	$(GO) run ./experiments/bundle build build/bundle
 
 .PHONY: spank
 spank: ## build the optional plugin for Slurm into build/

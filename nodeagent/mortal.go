@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"fermata/internal/softlimit"
-	"fermata/vmm/tether"
+	"fermata/internal/tether"
 )
 
 // frugalGC lets the heap grow by a quarter between collections, instead of doubling. It consists mostly of buffers and

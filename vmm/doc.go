@@ -18,7 +18,6 @@
 //	inject                 makes another process execute a system call
 //	yama                   says when the kernel forbids access to other processes
 //	process                watches and kills a process
-//	tether                 makes children end with their parent
 //	descriptor             uses and copies open descriptors
 //	qcow2, diskfile        read and write disk images without QEMU
 //	filetype               recognises files that were given as an image or a kernel by mistake

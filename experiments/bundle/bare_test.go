@@ -1,4 +1,4 @@
-package bundle_test
+package main_test
 
 import (
 	"context"
@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"fermata/experiments/bundle"
+	"fermata/experiments/internal/bundle"
 	"fermata/experiments/internal/containers"
 	"fermata/internal/bundled"
 	"fermata/protocol/mustrun"

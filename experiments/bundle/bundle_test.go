@@ -1,4 +1,4 @@
-package bundle_test
+package main_test
 
 import (
 	"bufio"
@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"fermata/experiments/bundle"
 	"fermata/experiments/deb"
+	"fermata/experiments/internal/bundle"
 	"fermata/internal/bundled"
 	"fermata/protocol/mustrun"
 )

@@ -1,4 +1,4 @@
-package bundle_test
+package main_test
 
 import (
 	"os"

@@ -9,7 +9,7 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
-	"fermata/experiments/bundle"
+	"fermata/experiments/internal/bundle"
 	"fermata/experiments/internal/containers"
 )
 

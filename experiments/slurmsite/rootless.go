@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"fermata/experiments/bundle"
 	"fermata/experiments/deb"
+	"fermata/experiments/internal/bundle"
 )
 
 // Bundled is the program of a rootless site, as its machines see it. Ordinary users have it in their PATH.

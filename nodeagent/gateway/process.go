@@ -15,9 +15,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 	stacklog "gvisor.dev/gvisor/pkg/log"
 
+	"fermata/internal/tether"
 	"fermata/nodeagent/internal/helperproc"
 	"fermata/protocol/subnet"
-	"fermata/vmm/tether"
 )
 
 // Verb is the first argument with which this binary runs Main.

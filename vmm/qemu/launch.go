@@ -9,12 +9,12 @@ import (
 	"strings"
 	"time"
 
+	"fermata/internal/tether"
 	"fermata/vmm"
 	"fermata/vmm/process"
 	"fermata/vmm/qemu/monitor"
 	"fermata/vmm/qemu/probe"
 	"fermata/vmm/qmp"
-	"fermata/vmm/tether"
 	"fermata/vmm/undo"
 )
 

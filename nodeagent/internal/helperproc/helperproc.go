@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"fermata/internal/daemonlog"
+	"fermata/internal/tether"
 	"fermata/nodeagent/cgroup"
-	"fermata/vmm/tether"
 )
 
 // Self is the running binary, even after an upgrade has replaced its file (proc_pid_exe(5)).

@@ -1,7 +1,7 @@
-// Build is "make bundle". It packs the programs in a directory with Debian's current packages, and prints the path of
-// the archive.
+// Command bundle is "make bundle". It packs the programs in a directory with Debian's current packages, and prints
+// the path of the archive.
 //
-//	go run ./experiments/bundle/build PROGRAMS DIR
+//	go run ./experiments/bundle PROGRAMS DIR
 package main
 
 import (
@@ -11,7 +11,7 @@ import (
 	"io"
 	"os"
 
-	"fermata/experiments/bundle"
+	"fermata/experiments/internal/bundle"
 	"fermata/experiments/result"
 )
 
