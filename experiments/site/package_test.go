@@ -76,7 +76,8 @@ func TestInstall_NamesTheBinaryWhereItIs(t *testing.T) {
 	needPackages(t)
 	root := t.TempDir()
 	shell(t, `make install DESTDIR="$1" PREFIX=/opt/hpc/`, root)
-	named := shell(t, `grep -rIhoE '/[a-z/]*bin/fermata\b' "$1" | sort -u`, root)
+	const outsideTheBundle = `grep -rIh bin/fermata "$1" | grep -v '/fermata-[0-9.]*/bin/fermata'`
+	named := shell(t, outsideTheBundle+` | grep -oE '/[a-z/]*bin/fermata\b' | sort -u`, root)
 	if named != "/opt/hpc/bin/fermata" {
 		t.Errorf("units, hooks and documents name the binary as\n%s", named)
 	}
