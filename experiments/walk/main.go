@@ -23,6 +23,7 @@ import (
 	"fermata/experiments/result"
 	"fermata/experiments/walk/internal/guest"
 	"fermata/experiments/walk/internal/image"
+	"fermata/experiments/walk/internal/plan"
 	"fermata/experiments/walk/internal/rig"
 	"fermata/experiments/walk/internal/walker"
 )
@@ -35,7 +36,8 @@ type options struct {
 	limit              time.Duration
 	keepGoing, verbose bool
 	bundle             string
-	repeat             string // the flags that a repetition of one seed needs
+	with               []string // the traits that each seed has
+	repeat             string   // the flags that a repetition of one seed needs
 }
 
 func main() {
@@ -64,31 +66,31 @@ func parse(args []string, stderr io.Writer) (o options, asJSON bool, err error) 
 	flags.StringVar(&o.Accel, "accel", "tcg", "tcg or kvm")
 	flags.IntVar(&o.Slow, "slow", 1, "multiply leases and time limits by this `factor`, for a slow or busy machine")
 	flags.BoolVar(&o.Ceph, "ceph", false, "keep the repository on a private CephFS, and add its faults to the steps")
-	without := flags.String("without", "", "`steps` to leave out, with commas: "+strings.Join(optionalSteps(), ", "))
+	with := flags.String("with", "", "`settings` for all seeds, with commas: "+strings.Join(plan.Traits(), ", "))
+	without := flags.String("without", "", "settings and `steps` to leave out: "+strings.Join(optionalSteps(), ", "))
 	favour := flags.String("favour", "", "`steps` to take often, with commas")
 	asJSON, err = result.ParseFlags(flags, args, func() error {
 		isComma := func(c rune) bool { return c == ',' }
 		o.Without, o.Favour = strings.FieldsFunc(*without, isComma), strings.FieldsFunc(*favour, isComma)
+		o.with = strings.FieldsFunc(*with, isComma)
 		if o.Kernel != "" || o.bundle != "" {
 			o.Without = append(o.Without, contained)
 		}
 		return o.check()
 	})
 	flags.Visit(func(f *flag.Flag) {
-		if slices.Contains(strings.Fields("fermata guest guest-dir accel slow ceph without favour"), f.Name) {
+		if slices.Contains(strings.Fields("fermata guest guest-dir accel slow ceph with without favour"), f.Name) {
 			o.repeat += fmt.Sprintf(" -%s=%s", f.Name, f.Value)
 		}
 	})
 	return o, asJSON, err
 }
 
-// The settings that -without turns off, because earlier releases refuse them.
-const spilling, contained = "spill", "container"
+const contained = plan.Container
 
 // optionalSteps leaves one step that always has something to do.
 func optionalSteps() []string {
-	steps := slices.DeleteFunc(walker.Names(), func(name string) bool { return name == "checkpoint" })
-	return append(steps, spilling, contained)
+	return slices.DeleteFunc(walker.Names(), func(name string) bool { return name == "checkpoint" })
 }
 
 func (o options) check() (err error) {
@@ -108,7 +110,14 @@ func (o options) check() (err error) {
 			err = errors.Join(err, fmt.Errorf("-favour %s: want some of %s", name, strings.Join(walker.Names(), ", ")))
 		}
 	}
-	optional := optionalSteps()
+	for _, name := range o.with {
+		if !slices.Contains(plan.Traits(), name) {
+			err = errors.Join(err, fmt.Errorf("-with %s: want some of %s", name, strings.Join(plan.Traits(), ", ")))
+		} else if slices.Contains(o.Without, name) {
+			err = errors.Join(err, fmt.Errorf("-with %s: -without, -guest or -bundle rules it out", name))
+		}
+	}
+	optional := append(optionalSteps(), plan.Traits()...)
 	for _, name := range o.Without {
 		if !slices.Contains(optional, name) {
 			err = errors.Join(err, fmt.Errorf("-without %s: want some of %s", name, strings.Join(optional, ", ")))

@@ -9,7 +9,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"time"
 
@@ -87,11 +86,7 @@ func (o options) nth(i int) walker.Config {
 	if cfg.Seed += uint64(i); i > 0 {
 		cfg.AtLeast = 0
 	}
-	cfg.Settings = plan.Draw(cfg.Seed)
-	cfg.Settings.Spill = cfg.Settings.Spill && !slices.Contains(o.Without, spilling)
-	if plan.HasContainer(cfg.Seed) && !slices.Contains(o.Without, contained) {
-		cfg.Settings = cfg.Settings.InContainers(cfg.Seed)
-	}
+	cfg.Settings = plan.Choose(cfg.Seed, o.with, o.Without)
 	return cfg
 }
 

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fermata/internal/threshold"
 	"fermata/vmm"
 	"fermata/vmm/uffd"
 )
@@ -164,7 +165,8 @@ func (b *Budget) Track(ctx context.Context, p uffd.Process, blocks []Block) (_ *
 
 func (b *Budget) newTracker(fd *uffd.FD, regions []*region) *Tracker {
 	t := &Tracker{fd: fd, faults: fd, budget: b, regions: regions, served: make(chan error, 1)}
-	t.ahead, t.leastHot, t.mendTime = make(chan aheadJob, aheadQueue), leastHot, mendTime
+	t.ahead, t.mendTime = make(chan aheadJob, aheadQueue), mendTime
+	t.leastHot = threshold.Choose[int64](leastHot, 2*chunkBytes)
 	t.stripes = stripesOf(regions, stripeChunks)
 	chunks := 0
 	for _, r := range regions {

@@ -18,12 +18,15 @@ type Stamp uint32
 // Work is a set of things that a guest is asked to do.
 type Work uint32
 
-// The kinds of work, as in src/main.c.
+// The kinds of work, as in src/guest.h. A container ignores the last three.
 const (
 	Scribble   Work = 1 << iota // change a random part of memory
 	Check                       // read all memory and disks
 	WriteDisks                  // keep changing the disks until the next stamp
 	Crash                       // reset the machine after the answer
+	PowerOff                    // power the machine off after the answer
+	Deaf                        // take no frames until the next stamp
+	Flood                       // send more frames, all of the largest size, until the next stamp
 )
 
 // Answer is what a guest says about itself.

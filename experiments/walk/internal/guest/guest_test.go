@@ -23,7 +23,7 @@ type machine struct {
 	drop atomic.Bool // the next frame
 }
 
-const qemuArguments = `-nodefaults -display none -machine q35,memory-backend=m -m 16 -kernel %s
+const qemuArguments = `-nodefaults -display none -machine q35,memory-backend=m -m 16 -smp 2 -kernel %s
 	-object memory-backend-file,id=m,size=16M,mem-path=memory,share=on -serial unix:console,server=on,wait=off
 	-drive if=virtio,format=raw,file=disk -netdev dgram,id=n,local.type=fd,local.str=3
 	-device virtio-net-pci,netdev=n,romfile=,mac=%s`
@@ -35,7 +35,7 @@ func (m *machine) check(err error) {
 	}
 }
 
-func boot(t *testing.T, kernel string) *machine {
+func boot(t *testing.T, kernel string, shape Shape) *machine {
 	m := &machine{T: t, dir: t.TempDir()}
 	m.check(os.WriteFile(filepath.Join(m.dir, "disk"), make([]byte, 1<<20), 0o600))
 	ends, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_DGRAM|syscall.SOCK_NONBLOCK|syscall.SOCK_CLOEXEC, 0)
@@ -43,12 +43,12 @@ func boot(t *testing.T, kernel string) *machine {
 	cable, card := os.NewFile(uintptr(ends[0]), "cable"), os.NewFile(uintptr(ends[1]), "card")
 	defer card.Close()
 	cmd := exec.CommandContext(t.Context(), "qemu-system-x86_64",
-		strings.Fields(fmt.Sprintf(qemuArguments, kernel, MAC(1, 1)))...)
+		append(strings.Fields(fmt.Sprintf(qemuArguments, kernel, MAC(0, 1, 1))), "-append", shape.CommandLine())...)
 	cmd.Dir, cmd.ExtraFiles, cmd.Stderr = m.dir, []*os.File{card}, t.Output()
 	m.check(cmd.Start())
 	t.Cleanup(func() { _, _ = cmd.Wait(), cable.Close() })
 	go func() {
-		frame := make([]byte, 2048)
+		frame := make([]byte, 1<<16)
 		for n, err := cable.Read(frame); err == nil; n, err = cable.Read(frame) {
 			if !m.drop.Swap(false) {
 				_, _ = cable.Write(frame[:n]) // the guest would notice
@@ -113,7 +113,7 @@ func TestGuest_Notices(t *testing.T) {
 		"boot":  {func(m *machine) { m.until(0, Crash, always) }, func(a Answer) bool { return a.Stamp == 0 }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := boot(t, kernel)
+			m := boot(t, kernel, Shape{Busy: true, CPUs: 2, MTU: 9000, Excluded: true})
 			m.until(6, Scribble|WriteDisks, always)
 			a := m.until(7, Check, func(a Answer) bool { return a.Heard == 7 && a.Stamp == 7 })
 			if a.Wrong != "" || a.Gap[0] != 0 {

@@ -2,6 +2,8 @@ package plan
 
 import (
 	"math/rand/v2"
+
+	"fermata/experiments/walk/internal/guest"
 )
 
 // Memory is a way in which a node provides guest memory.
@@ -35,8 +37,12 @@ type Settings struct {
 	StorageMiBPerS int
 	LazyMiBPerS    int
 
+	SmallThresholds bool // see package threshold
+
 	Guests   int
 	GuestMiB int
+	Shape    guest.Shape
+	AVX      bool
 	Disks    []Disk
 	Gateway  bool
 	Recovery bool // is automatic at first
@@ -49,20 +55,18 @@ type Settings struct {
 // HasDisks reports whether the guests write to any.
 func (s Settings) HasDisks() bool { return len(s.Disks) > 0 || s.Container }
 
-// HasContainer reports whether the guests of a seed are containers.
-func HasContainer(seed uint64) bool { return seed%4 == 2 }
-
 // InContainers returns the settings with containers as guests. These have about eight times the data, so the limits
-// grow with them. Logins need a gateway.
+// grow with them. Logins need a gateway. Of the shape, their program knows nothing, and Linux uses up to two vCPUs.
 func (s Settings) InContainers(seed uint64) Settings {
 	r := rand.New(rand.NewPCG(seed, containerStream))
 	s.Container, s.Gateway, s.Guests, s.GuestMiB = true, true, 2, 128
+	s.Shape = guest.Shape{CPUs: min(s.Shape.CPUs, 2)}
 	s.ChangesMiB, s.Hooks = Pick(r, 64, 32<<10), r.IntN(2) == 0
 	s.TierMiB, s.StorageMiBPerS, s.LazyMiBPerS = 4*s.TierMiB, 8*s.StorageMiBPerS, 8*s.LazyMiBPerS
 	return s
 }
 
-// Draw returns the settings of a seed, without containers.
+// Draw returns the settings of a seed, without containers and other traits.
 func Draw(seed uint64) Settings {
 	r := rand.New(rand.NewPCG(seed, settingsStream))
 	s := Settings{

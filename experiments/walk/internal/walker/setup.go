@@ -11,6 +11,7 @@ import (
 	"fermata/experiments/walk/internal/guest"
 	"fermata/experiments/walk/internal/plan"
 	"fermata/experiments/walk/internal/rig"
+	"fermata/internal/threshold"
 )
 
 const (
@@ -21,6 +22,11 @@ const (
 
 // setUp starts the rig and the original cluster.
 func (w *walker) setUp(ctx context.Context) (err error) {
+	if w.Settings.SmallThresholds { // this process serves one seed, and its daemons inherit the variable
+		if err := os.Setenv(threshold.SmallEnv, "1"); err != nil {
+			return err
+		}
+	}
 	if w.rig, err = rig.Start(ctx, w.rigConfig()); err != nil {
 		return err
 	}
@@ -97,18 +103,54 @@ func (w *walker) spec() string {
 			plan.External: "path: base.raw, format: raw",
 		}[kind]))
 	}
-	boots := "kernel: kernel"
-	if w.Settings.Container {
-		boots = w.containerKeys()
-	}
-	spec := fmt.Sprintf(`name: %s
-networks: [{name: lan, gateway: %t}]
+	return fmt.Sprintf(`name: %s
+networks: [%s]
 policies: {pause_budget: %s, skew_budget: 0s}
-defaults: {memory: %dMiB, accel: %s, %s, disks: [%s]}
+defaults: {%s, disks: [%s]}
 guests:
-`, original, w.Settings.Gateway, w.patience()/4, w.Settings.GuestMiB, w.Accel, boots, strings.Join(disks, ", "))
-	for i, name := range w.guests {
-		spec += fmt.Sprintf("  - {name: %s, nics: [{network: lan, mac: %q}]}\n", name, guest.MAC(i+1, len(w.guests)))
+%s`, original, w.networks(), w.patience()/4, w.machineKeys(), strings.Join(disks, ", "), w.guestEntries())
+}
+
+// networkNames has a name for the network of each card.
+func (w *walker) networkNames() []string {
+	return []string{"lan", "lan2", "lan3"}[:max(w.Settings.Shape.Cards, 1)]
+}
+
+func (w *walker) networks() string {
+	var all []string
+	for i, name := range w.networkNames() {
+		keys := fmt.Sprintf("name: %s, gateway: %t", name, w.Settings.Gateway && i == 0)
+		if mtu := w.Settings.Shape.MTU; mtu > 0 {
+			keys += fmt.Sprint(", mtu: ", mtu)
+		}
+		all = append(all, "{"+keys+"}")
 	}
-	return spec
+	return strings.Join(all, ", ")
+}
+
+// machineKeys returns what all guests have, apart from their disks.
+func (w *walker) machineKeys() string {
+	s := w.Settings
+	keys := fmt.Sprintf("memory: %dMiB, accel: %s, vcpus: %d, ", s.GuestMiB, w.Accel, max(s.Shape.CPUs, 1))
+	if s.Container {
+		return keys + w.containerKeys()
+	}
+	if s.AVX && w.Accel == "tcg" { // under KVM, the guests get it if the nodes have it
+		keys += `cpu: "Nehalem-v1,+xsave,+xsaveopt,+avx", ` // QEMU 7.2 lets no guest turn XSAVE on without XSAVEOPT
+	}
+	if s.Shape.Excluded {
+		keys += fmt.Sprintf("excluded_memory: [{start: %#x, size: %dKiB}], ", guest.ExcludedStart, guest.ExcludedBytes>>10)
+	}
+	return keys + fmt.Sprintf("kernel: kernel, cmdline: %q", s.Shape.CommandLine())
+}
+
+func (w *walker) guestEntries() (entries string) {
+	for i, name := range w.guests {
+		var cards []string
+		for card, network := range w.networkNames() {
+			cards = append(cards, fmt.Sprintf("{network: %s, mac: %q}", network, guest.MAC(card, i+1, len(w.guests))))
+		}
+		entries += fmt.Sprintf("  - {name: %s, nics: [%s]}\n", name, strings.Join(cards, ", "))
+	}
+	return entries
 }

@@ -1,56 +1,116 @@
-/* Sends a chain of frames to the next guest, and checks that of the previous one. Each frame names the random link of
-   the one before, so a frame from another past does not fit either. The card's address ends in the number of guests
-   and the number of this one. */
+/* Sends a chain of frames through each card to the next guest, and checks that of the previous one. Each frame names the
+   random link of the one before, so a frame from another past does not fit either. A card's address ends in the number
+   of guests and the number of this one. */
 #include "guest.h"
 
-enum { BODY = 32, BURST = 3, ETHER_TYPE = 0xb688 /* 0x88b6 */, HAS_ADDRESS = 1 << 5, ANY_LAYOUT = 1 << 27 };
+enum { ETHER_TYPE = 0xb688 /* 0x88b6 */, HAS_ADDRESS = 1 << 5, MERGES = 1 << 15, ANY_LAYOUT = 1 << 27 };
+enum { VIRTIO = 12, ETHERNET = 14, SMALL = 160, LARGEST = VIRTIO + ETHERNET + 65520 }; /* bytes */
 
-static struct frame {
-	u8 virtio[10], to[6], from[6];
-	u16 type;
-	u32 before, link, stamp, body[BODY];
-} received[RING], sent[RING];
-static struct queue queues[2], *const in = queues, *const out = queues + 1;
-static u8 address[6];
-static u32 last_sent, last_received;
+struct frame {
+	u8 virtio[VIRTIO - 2];
+	u16 pieces;
+	u8 to[6], from[6];
+	u16 type, length; /* from to on */
+	u32 before, link, stamp, body[];
+};
+
+/* A large frame arrives in several pieces, as it does in Linux. */
+static struct card {
+	struct queue in, out;
+	u8 address[6], *received, *sent;
+	u32 last_sent, last_received, heard;
+} cards[CARDS];
+static u32 piece, slot, slots; /* the sizes of a buffer for receiving and for sending, and the number of the latter */
 u32 heard, gap_heard, gap_stamp;
 
-static u32 seed_of(const struct frame *f) { return f->before + f->link + f->stamp; }
+static u32 seed_of(const struct frame *f) { return f->before + f->link + f->stamp + f->length; }
+
+static u32 body_bytes(const struct frame *f) { return VIRTIO + f->length - sizeof *f; }
+
+void frames_allocate(void) {
+	piece = shape.mtu ? 2048 : 256, slots = shape.mtu ? 8 : RING;
+	slot = shape.mtu ? (VIRTIO + ETHERNET + shape.mtu + 3) & ~3 : 256;
+	for (struct card *c = cards; c < cards + shape.cards; c++)
+		c->received = allocate(RING * piece + LARGEST + piece), c->sent = allocate(slots * slot);
+}
 
 void frames_start(void) {
-	u16 port = virtio_open(0x1000, 0, HAS_ADDRESS | ANY_LAYOUT, queues, 2);
-	for (int i = 0; i < 6; i++) address[i] = in8(port + CONFIG + i);
-	in->offered.flags = out->offered.flags = 1; /* no interrupts */
-	for (int i = 0; i < RING; i++) {
-		out->buffers[i] = (struct buffer){(u32)&sent[i], sizeof *sent, 0, 0};
-		in->buffers[i] = (struct buffer){(u32)&received[i], sizeof *received, WRITABLE, 0};
-		virtio_offer(in, i);
+	for (struct card *c = cards; c < cards + shape.cards; c++) {
+		u16 port = virtio_open(0x1000, c - cards, HAS_ADDRESS | MERGES | ANY_LAYOUT, &c->in, 2);
+		for (int i = 0; i < 6; i++) c->address[i] = in8(port + CONFIG + i);
+		c->in.offered.flags = c->out.offered.flags = 1; /* no interrupts */
+		for (int i = 0; i < RING; i++) {
+			c->in.buffers[i] = (struct buffer){(u32)c->received + i * piece, piece, WRITABLE, 0};
+			virtio_offer(&c->in, i);
+		}
+		virtio_notify(&c->in);
 	}
-	virtio_notify(in);
+}
+
+static u32 draw_length(void) {
+	u32 how = lasting & FLOOD ? 0 : draw() % 16, most = ETHERNET + shape.mtu;
+	return !shape.mtu || how > 3 ? SMALL : how ? SMALL + draw() % (most - SMALL) : most;
+}
+
+/* A busy guest also sends to all, from addresses that the switch has to learn. Those frames are not in the chain. */
+static void send(struct card *c) {
+	u32 at = c->out.offered.index % slots;
+	struct frame *f = (struct frame *)(c->sent + at * slot);
+	int to_all = shape.busy && draw() % 16 == 0;
+	for (int i = 0; i < VIRTIO - 2; i++) f->virtio[i] = 0;
+	for (int i = 0; i < 6; i++) f->from[i] = c->address[i], f->to[i] = to_all ? 0xff : c->address[i];
+	f->type = ETHER_TYPE, f->length = draw_length(), f->before = c->last_sent, f->link = draw(), f->stamp = stamp;
+	if (to_all) f->from[2] = draw() % 4;
+	else f->to[5] = c->address[5] % c->address[4] + 1, c->last_sent = f->link;
+	fill(f->body, (body_bytes(f) + 3) / 4, seed_of(f));
+	c->out.buffers[at] = (struct buffer){(u32)f, VIRTIO + f->length, 0, 0};
+	virtio_offer(&c->out, at);
 }
 
 void frames_send(void) {
-	for (int n = 0; n < BURST && (u16)(out->offered.index - out->used.index) < RING; n++) {
-		struct frame *f = &sent[out->offered.index % RING];
-		for (int i = 0; i < 6; i++) f->to[i] = f->from[i] = address[i];
-		f->to[5] = address[5] % address[4] + 1;
-		f->type = ETHER_TYPE, f->before = last_sent, f->link = last_sent = draw(), f->stamp = stamp;
-		fill(f->body, BODY, seed_of(f));
-		virtio_offer(out, f - sent);
+	u32 burst = shape.busy || lasting & FLOOD ? 8 : 3;
+	for (struct card *c = cards; c < cards + shape.cards; c++) {
+		for (u32 n = 0; n < burst && (u16)(c->out.offered.index - c->out.used.index) < slots; n++) send(c);
+		virtio_notify(&c->out);
 	}
-	virtio_notify(out);
 }
 
+static int is_whole(const struct frame *f, u32 bytes) {
+	if (bytes < sizeof *f || bytes != VIRTIO + (u32)f->length) return 0;
+	u32 words = body_bytes(f) / 4, tail = (1 << 8 * (body_bytes(f) % 4)) - 1;
+	return holds(f->body, words, seed_of(f)) && !((f->body[words] ^ (words + 1) * seed_of(f)) & tail);
+}
+
+static void judge(struct card *c, const struct frame *f, u32 bytes) {
+	int to_me = f->to[5] == c->address[5];
+	if (f->type != ETHER_TYPE || (!to_me && f->to[5] != 0xff)) return;
+	int whole = is_whole(f, bytes) && f->from[3] == c->address[3];
+	if (!whole || (to_me && f->before != c->last_received)) gap_heard = c->heard, gap_stamp = stamp;
+	if (whole && to_me) c->last_received = f->link, c->heard = f->stamp;
+}
+
+/* The device fills the buffers in their order, so the pieces of a frame are adjacent unless they wrap around. */
+static void receive(struct card *c) {
+	struct queue *q = &c->in;
+	u32 first = q->seen % RING, bytes = 0, *words = (u32 *)c->received;
+	struct frame *f = (struct frame *)(c->received + first * piece);
+	u32 pieces = f->pieces;
+	if (q->used.ring[first].id != first || !pieces || pieces > LARGEST / piece + 1) wrong("ring", first), pieces = 1;
+	for (u32 i = 0; i < pieces; i++) bytes += q->used.ring[(first + i) % RING].length;
+	for (u32 i = RING * piece / 4; i < (first + pieces) * piece / 4; i++) words[i] = words[i - RING * piece / 4];
+	judge(c, f, bytes);
+	while (pieces--) virtio_offer(q, q->seen++ % RING);
+}
+
+/* A stamp counts as heard when it has come through all cards. */
 void frames_receive(void) {
-	if (in->seen == in->used.index) return;
-	for (; in->seen != in->used.index; in->seen++) {
-		struct frame *f = &received[in->used.ring[in->seen % RING].id % RING];
-		if (f->type == ETHER_TYPE && f->to[5] == address[5]) {
-			int whole = holds(f->body, BODY, seed_of(f));
-			if (!whole || f->before != last_received) gap_heard = heard, gap_stamp = stamp;
-			if (whole) last_received = f->link, heard = f->stamp;
-		}
-		virtio_offer(in, f - received);
+	int agreed = 1;
+	for (struct card *c = cards; c < cards + shape.cards && !(lasting & DEAF); c++) {
+		u16 seen = c->in.seen;
+		for (u16 end = c->in.used.index; (short)(end - c->in.seen) > 0;) receive(c);
+		__sync_synchronize(); /* the device asks for a notice, and then looks at the ring again */
+		if (seen != c->in.seen && !(c->in.used.flags & 1)) virtio_notify(&c->in);
+		agreed &= c->heard == cards->heard;
 	}
-	if (!(in->used.flags & 1)) virtio_notify(in);
+	if (agreed && !(lasting & DEAF)) heard = cards->heard;
 }

@@ -4,7 +4,7 @@ typedef unsigned short u16;
 typedef unsigned u32;
 typedef unsigned long long u64;
 
-enum { PAGE = 4096, WORDS = PAGE / 4 };
+enum { PAGE = 4096, WORDS = PAGE / 4, CPUS = 4, CARDS = 3 };
 #define PAGE_ALIGNED __attribute__((aligned(PAGE)))
 
 #define PORT(bits) \
@@ -16,8 +16,18 @@ enum { PAGE = 4096, WORDS = PAGE / 4 };
 	}
 PORT(8) PORT(16) PORT(32)
 
+static inline volatile u32 *device(u32 address) { return (volatile u32 *)address; }
+
+/* The kinds of work, as in console.go. */
+enum { SCRIBBLE = 1, CHECK = 2, WRITE_DISKS = 4, CRASH = 8, POWER_OFF = 16, DEAF = 32, FLOOD = 64 };
+
+/* shape.c: what build.go calls Shape. */
+extern struct shape { u32 busy, cpus, cards, mtu, secret_from, secret_to; } shape;
+void shape_read(const char *line);
+
 /* main.c */
-extern u32 stamp;
+extern u32 stamp, lasting; /* the work that has come with the stamp */
+void *allocate(u32 bytes);
 u32 draw(void);
 void fill(u32 *words, u32 count, u32 seed);
 int holds(const u32 *words, u32 count, u32 seed);
@@ -25,7 +35,7 @@ void wrong(const char *what, u32 where);
 
 /* machine.c */
 extern volatile u32 tick_due;
-void machine_start(void);
+void machine_start(void), machine_join(void), machine_power_off(void), halt(void);
 void idle(void);
 int console_read(void);
 void print(const char *text);
@@ -40,13 +50,22 @@ struct queue {
 	volatile struct { u16 flags, index; struct { u32 id, length; } ring[RING]; } used PAGE_ALIGNED;
 	u16 event, port, number, seen;
 };
-u16 virtio_open(u16 device, u32 nth, u32 features, struct queue *queues, u32 count);
+u16 virtio_open(u16 kind, u32 nth, u32 features, struct queue *queues, u32 count);
 void virtio_offer(struct queue *q, u16 buffer);
 void virtio_notify(struct queue *q);
 void virtio_acknowledge(void);
 
 /* pages.c */
-void pages_start(u32 top), pages_tick(void), pages_scribble(void), pages_check(void);
+void pages_start(u32 bottom, u32 top), pages_tick(u32 cpu), pages_scribble(u32 cpu), pages_check(u32 cpu);
+
+/* cpus.c */
+void cpus_start(void), cpus_work(u32 work);
+
+/* registers.c */
+void registers_start(u32 cpu), registers_check(u32 cpu), registers_change(u32 cpu);
+
+/* clocks.c */
+void clocks_start(u32 cpu), clocks_check(u32 cpu);
 
 /* code.c */
 void code_change(void), code_check(void);
@@ -56,4 +75,4 @@ void disks_start(void), disks_change(void), disks_check(void);
 
 /* frames.c */
 extern u32 heard, gap_heard, gap_stamp;
-void frames_start(void), frames_send(void), frames_receive(void);
+void frames_allocate(void), frames_start(void), frames_send(void), frames_receive(void);

@@ -3,7 +3,7 @@
 
 enum { FEATURES = 4, QUEUE_PAGE = 8, QUEUE_SIZE = 12, QUEUE_SELECT = 14, NOTIFY = 16, STATUS = 18, INTERRUPT = 19 };
 
-static u16 ports[4];
+static u16 ports[2 + CARDS];
 static u32 opened;
 
 static u16 pci_register(u32 slot, u32 offset) {
@@ -12,9 +12,9 @@ static u16 pci_register(u32 slot, u32 offset) {
 }
 
 /* Returns the port of the nth device of a kind, or 0. */
-u16 virtio_open(u16 device, u32 nth, u32 features, struct queue *queues, u32 count) {
+u16 virtio_open(u16 kind, u32 nth, u32 features, struct queue *queues, u32 count) {
 	for (u32 slot = 0; slot < 32; slot++) {
-		if (in32(pci_register(slot, 0)) != ((u32)device << 16 | 0x1af4) || nth--) continue;
+		if (in32(pci_register(slot, 0)) != ((u32)kind << 16 | 0x1af4) || nth--) continue;
 		u16 port = in32(pci_register(slot, 0x10)) & ~3;
 		out16(pci_register(slot, 4), 7); /* ports, memory and DMA */
 		out8(port + STATUS, 0);
