@@ -13,11 +13,15 @@ const (
 	Rebooted       Kind = "rebooted"        // it has booted again
 	SilentGuest    Kind = "silent-guest"    // it is said to run, but does not answer, or gets no frames
 	LostGuest      Kind = "lost-guest"      // it has ended without a cause
+	SecondCopy     Kind = "second-copy"     // it runs or exists twice
+	LongPause      Kind = "long-pause"      // it has stood without a reason, or for longer than was reported
+	HalfPaused     Kind = "half-paused"     // it has stood for long while others of its cluster ran
 	LostCheckpoint Kind = "lost-checkpoint" // a checkpoint has gone, unasked and unannounced
 	LostWork       Kind = "lost-work"       // a restart has passed over an intact checkpoint
 	Damage         Kind = "damage"          // something is damaged, or said to be, although the walk damages nothing
 	MissingEvent   Kind = "missing-event"   // the history lacks an entry
-	FailedStep     Kind = "failed-step"     // a step has failed although nothing disturbed it
+	FailedStep     Kind = "failed-step"     // a step has failed in a way that no disturbance explains
+	FailedRescue   Kind = "failed-rescue"   // a node that leaves has not saved what it had the time to save
 	WrongVerdict   Kind = "wrong-verdict"   // a campaign or a fault reports something else than has happened
 	Stuck          Kind = "stuck"           // the installation does not come to rest
 	Crash          Kind = "crash"           // a daemon has crashed

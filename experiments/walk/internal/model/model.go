@@ -39,7 +39,8 @@ func New(guests []string) *Model {
 func (m *Model) Judge(t Turn) error {
 	m.learnCheckpoints(t)
 	m.learnStamps(t)
-	err := cmp.Or(m.judgeGuests(t), m.judgeDamage(t), m.judgeChoices(t), m.judgeDrains(t), m.judgeLosses(t))
+	err := cmp.Or(m.judgeGuests(t), m.judgeDamage(t), m.judgeChoices(t), m.judgeDrains(t), m.judgeLosses(t),
+		judgeCopies(t), judgeStands(t), judgePauses(t))
 	m.listed, m.dropped = t.Listed, append(m.dropped, t.Dropped...)
 	for _, r := range t.Restores {
 		m.begun[r.Cluster] = t.To

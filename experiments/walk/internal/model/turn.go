@@ -28,6 +28,11 @@ type Turn struct {
 	Wiped    []string  // nodes that have lost their tiers
 	EtcdLost time.Time // when etcd went back to a snapshot; zero: it did not
 
+	Unended  []string      // nodes that may have been unable to end guests, besides those that were away
+	Leaves   []Leave       // without a beginning or an end, one has that of the turn
+	MaxStand time.Duration // without leave
+
+	Copies  []Copy
 	Probes  []Probe
 	Listed  []Checkpoint // at the end
 	Dropped []string     // texts of the events checkpoint-dropped
@@ -42,6 +47,8 @@ type Checkpoint struct {
 	Transient   bool
 	Labelled    bool
 	Final       bool // Cut is the span of a command which has reported that no guest ran after the cut
+
+	Pauses map[string]time.Duration // by guest, as the command has reported them
 }
 
 // Choice says who has chosen the checkpoint of a restore.

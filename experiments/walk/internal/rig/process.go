@@ -58,10 +58,15 @@ func (h *Host) signal(signal syscall.Signal, roles ...Role) (found bool) {
 // Kill kills the processes that have a role, and reports whether there were any.
 func (h *Host) Kill(role Role) bool {
 	if role == h.role {
-		h.since.Store(0)
-		return h.daemon.Load().Kill() == nil
+		return h.KillDaemon()
 	}
 	return h.signal(syscall.SIGKILL, role)
+}
+
+// KillDaemon kills the coordinator or the agent, and reports whether it ran.
+func (h *Host) KillDaemon() bool {
+	h.since.Store(0)
+	return h.daemon.Load().Kill() == nil
 }
 
 // Freeze makes the daemon hang.

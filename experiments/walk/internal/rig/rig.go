@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fermata/experiments/internal/cephfs"
+	"fermata/experiments/result"
 	"fermata/protocol/client"
 	"fermata/protocol/identity"
 )
@@ -48,7 +49,8 @@ type Rig struct {
 	Nodes []*Host
 	Ceph  *cephfs.FS // nil without Config.Ceph
 
-	cfg Config
+	cfg     Config
+	watcher watcher
 }
 
 // Start starts the daemons, but does not wait for them.
@@ -63,6 +65,9 @@ func Start(ctx context.Context, cfg Config) (*Rig, error) {
 		if err := part(); err != nil {
 			return nil, err
 		}
+	}
+	if err := r.watch(ctx); err != nil {
+		return nil, err
 	}
 	for _, h := range r.Hosts() {
 		if err := h.connect(); err != nil {
@@ -137,6 +142,7 @@ jobs_dir: %s
 allowed_paths: [%s]
 cgroup: none
 memory_mib: %d
+qemu: %s
 `
 )
 
@@ -152,7 +158,8 @@ func (r *Rig) configure() error {
 		fmt.Sprintf(headSettings, r.Path("coordinator.sock"), r.Head.address, r.cfg.Lease, r.Path(etcdDir))))
 	for i, n := range r.Nodes {
 		settings := fmt.Sprintf(nodeSettings,
-			n.Name, n.address, r.Head.address, n.Dir(State), n.Dir(Memory), r.Path(n.Name, "jobs"), r.Path(), r.cfg.NodeMiB)
+			n.Name, n.address, r.Head.address, n.Dir(State), n.Dir(Memory), r.Path(n.Name, "jobs"), r.Path(), r.cfg.NodeMiB,
+			r.Path(result.QEMU))
 		if r.cfg.TierMiB > 0 {
 			settings += fmt.Sprintf("tier: {dir: %s, size_mib: %d}\n", n.Dir(Tier), r.cfg.TierMiB)
 		}

@@ -18,13 +18,17 @@ import (
 const (
 	statusInvalid     = 2
 	statusNotFound    = 3
+	statusExists      = 4
 	statusBusy        = 6
 	statusUnavailable = 7
 	statusNoSpace     = 8
+	statusMismatch    = 9
 	statusCorrupt     = 10
 	statusAborted     = 11
 	statusDeadline    = 12
 	statusUnknown     = 13
+	statusInterrupted = 130
+	statusKilled      = -1 // as os/exec reports it
 )
 
 // maxRepeats bounds how often a command is repeated for a reason that should pass.
@@ -36,10 +40,19 @@ type refusal struct {
 	status  int
 	said    string
 	excused bool
+	beside  []string // the steps that have disturbed it
+	inTime  bool     // it is that of a rescue that had the time
 }
 
 func (r *refusal) Error() string {
 	return fmt.Sprintf("fermata %s: exit status %d: %s", r.line, r.status, r.said)
+}
+
+func (r *refusal) circumstances() string {
+	if len(r.beside) == 0 {
+		return ""
+	}
+	return "; that is not explained by " + strings.Join(r.beside, " or ")
 }
 
 func (r *refusal) says(status int, text string) bool {
@@ -53,8 +66,10 @@ func unexcused(err error) error {
 		return nil
 	case refused && r.status == statusCorrupt:
 		return model.Damage.Found("%v", r)
+	case refused && r.inTime:
+		return model.FailedRescue.Found("%v%s", r, r.circumstances())
 	case refused:
-		return model.FailedStep.Found("%v", r)
+		return model.FailedStep.Found("%v%s", r, r.circumstances())
 	}
 	return err
 }
@@ -68,6 +83,7 @@ type report struct {
 	ReferredBytes    int    `json:"memory_on_disk_bytes"`
 	Loads            []struct{ Way, Reason string }
 	Branches         []report
+	NotEnded         []string `json:"not_ended"`
 	Existed          bool
 	Kept             []string `json:"kept_checkpoints"`
 	Warnings         []string
@@ -85,6 +101,7 @@ type command struct {
 	line    string               // its words contain no spaces
 	excuse  func(*refusal) bool  // reports whether it may fail so even if nothing disturbs it; optional
 	failed  func(from time.Time) // is called for each attempt that has failed; optional
+	inTime  bool                 // it is a rescue that has the time, so it must succeed at once
 	killed  bool                 // an interrupt is a SIGKILL
 	reports bool                 // its output fits a report
 }
@@ -109,20 +126,22 @@ func (a *act) call(c command) (report, error) {
 		if r.status == statusCorrupt {
 			a.note(func(t *turn) { t.Damage = append(t.Damage, r.Error()) })
 		}
-		r.excused = a.shared || c.excuse != nil && c.excuse(r)
-		if r.excused || attempt == maxRepeats || !a.mayPass(r) {
+		if r.beside, r.inTime = a.others(), c.inTime && unsaved(r); r.inTime {
+			r.excused = foils.of(r.beside...)
+		} else {
+			r.excused = explains(r.beside, r) || c.excuse != nil && c.excuse(r)
+		}
+		if r.excused || r.inTime || attempt == maxRepeats || !a.mayPass(r) {
 			return rep, r
 		}
 		a.saw("commands repeated", fmt.Sprint("status-", r.status))
-		if err := wait.For(a.ctx, time.Duration(a.Slow)*50*time.Millisecond<<attempt); err != nil {
-			return rep, err
-		}
+		_ = wait.For(a.ctx, time.Duration(a.Slow)*50*time.Millisecond<<attempt) // the next attempt reports a Ctrl-C
 	}
 }
 
 // mayPass reports whether a refusal may have a cause that passes. Daemons need some seconds to connect again.
 func (a *act) mayPass(r *refusal) bool {
-	if a.readEvents(a.ctx) != nil { // they tell if a busy machine has let a lease expire
+	if !a.shared && a.readEvents(a.ctx) != nil { // they tell if a busy machine has let a lease expire
 		return true
 	}
 	passing := slices.Contains([]int{statusUnavailable, statusAborted, statusDeadline, statusUnknown}, r.status)

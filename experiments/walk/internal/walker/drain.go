@@ -22,13 +22,17 @@ type drained struct {
 
 func (a *act) drainNode() error {
 	node := a.guest().GetNode()
-	return a.clear("node drain "+node, node)
+	return a.clear(command{line: "node drain " + node}, node)
 }
 
 // leave drains a node that has a deadline, mostly at the node's own request.
 func (a *act) leave() error {
 	node := a.guest().GetNode()
-	return a.clear(a.pick("node drain "+node, a.asNode("leave", node), a.asNode("leave", node))+a.within(), node)
+	return a.clear(a.within(a.leaving(node)), node)
+}
+
+func (a *act) leaving(node string) string {
+	return a.pick("node drain "+node, a.asNode("leave", node), a.asNode("leave", node))
 }
 
 // waitForRoom takes all nodes away, and gives one back. The clusters must go on by themselves.
@@ -47,7 +51,7 @@ func (a *act) waitForRoom() error {
 		}
 		away, back, nodes = a.asNode("leave", last), a.asNode("return", last), []string{last}
 	}
-	if err := a.clear(away+a.within(), nodes...); err != nil {
+	if err := a.clear(a.within(away), nodes...); err != nil {
 		return err
 	}
 	if a.shared { // the faults may hit the restart, too
@@ -69,12 +73,14 @@ func (a *act) asNode(verb, node string) string {
 	return fmt.Sprintf("node %s --config %s", verb, a.rig.Path(node+".yaml"))
 }
 
-// within returns the flag for a deadline. A disturbed step may miss it.
-func (a *act) within() string {
-	if a.shared {
-		return fmt.Sprint(" --within ", a.lease()*time.Duration(1+a.rand.IntN(4)))
+// within gives a command a deadline. A disturbed one often gets a deadline that it may miss. Any other must save all
+// clusters at its first attempt, unless a disturbance foils that.
+func (a *act) within(line string) command {
+	if a.shared && a.oneIn(2) {
+		line += fmt.Sprint(" --within ", a.lease()*time.Duration(1+a.rand.IntN(4)))
+		return command{line: line, excuse: overdue}
 	}
-	return fmt.Sprint(" --within ", a.patience())
+	return command{line: fmt.Sprint(line, " --within ", a.patience()), inTime: true}
 }
 
 func (a *act) awaitState(want api.ClusterState) error {
@@ -100,7 +106,7 @@ func (a *act) checkEnded() error {
 }
 
 // clear runs a command that cordons nodes, and takes the clusters off them.
-func (a *act) clear(line string, nodes ...string) error {
+func (a *act) clear(c command, nodes ...string) error {
 	restore := func(cluster string, from time.Time, final bool) {
 		a.note(func(t *turn) {
 			t.Restores = append(t.Restores, model.Restore{
@@ -110,12 +116,14 @@ func (a *act) clear(line string, nodes ...string) error {
 	}
 	a.note(func(t *turn) { t.cordoned = append(t.cordoned, nodes...) })
 	end := a.stampAll()
-	rep, err := a.call(command{line: line, reports: true, failed: func(from time.Time) {
+	line := c.line
+	c.reports, c.failed = true, func(from time.Time) {
 		a.note(func(t *turn) { t.mayFall = true })
 		for _, c := range a.clusters {
 			restore(c.GetName(), from, false)
 		}
-	}})
+	}
+	rep, err := a.call(c)
 	if end(); err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fermata/experiments/walk/internal/plan"
+	"fermata/experiments/walk/internal/rig"
 	"fermata/protocol/failpoint"
 )
 
@@ -40,8 +41,8 @@ func (a *act) failAtPoint() error {
 	if strings.HasPrefix(string(point), "coordinator/") {
 		h = a.rig.Head
 	}
-	held := a.rig.Path(a.newName("held"))
-	armed := fmt.Sprintf("%s=%s@1", point, a.pick("error", "error", "kill", "hold("+held+")"))
+	held := a.newHold(h)
+	armed := fmt.Sprintf("%s=%s@1", point, a.pick("error", "error", "kill", held.action()))
 	a.away(h, armed)
 	begun := time.Now()
 	if err := h.Arm(armed); err != nil {
@@ -50,14 +51,13 @@ func (a *act) failAtPoint() error {
 	a.ready()
 	reached := false
 	for ; !a.isOver(); a.sleep(10 * time.Millisecond) {
-		if _, err := os.Stat(held); err == nil {
+		if held.reached() {
 			a.interrupt()
 			a.sleep(200 * time.Millisecond)
-			reached = os.Remove(held) == nil
+			reached = os.Remove(held.file) == nil
 		}
 	}
-	// A daemon that has only just come to the point fails to create its file, and so goes on.
-	if err := errors.Join(h.Arm(""), os.Symlink(held+"/nowhere", held+".new"), os.Rename(held+".new", held)); err != nil {
+	if err := held.release(); err != nil {
 		return err
 	}
 	if !reached && h.RanAt(begun) && a.failure == nil {
@@ -65,3 +65,28 @@ func (a *act) failAtPoint() error {
 	}
 	return nil
 }
+
+// hold keeps a daemon at a failpoint.
+type hold struct {
+	host *rig.Host
+	file string // exists meanwhile
+}
+
+func (w *walker) newHold(h *rig.Host) hold { return hold{h, w.rig.Path(w.newName("held"))} }
+
+func (h hold) action() string { return "hold(" + h.file + ")" }
+
+func (h hold) at(p failpoint.Point) error { return h.host.Arm(string(p) + "=" + h.action()) }
+
+func (h hold) reached() bool {
+	_, err := os.Stat(h.file)
+	return err == nil
+}
+
+// open ends the hold. A daemon that has only just come to the point fails to create its file, and so goes on.
+func (h hold) open() error {
+	return errors.Join(os.Symlink(h.file+"/nowhere", h.file+".new"), os.Rename(h.file+".new", h.file))
+}
+
+// release also disarms the daemon.
+func (h hold) release() error { return errors.Join(h.host.Arm(""), h.open()) }

@@ -14,9 +14,10 @@ import (
 func (a *act) node() *rig.Host { return plan.Pick(a.rand, a.rig.Nodes...) }
 
 // busyNode chooses a node with a guest of the cluster.
-func (a *act) busyNode() *rig.Host {
-	name := a.guest().GetNode()
-	return a.rig.Nodes[slices.IndexFunc(a.rig.Nodes, func(n *rig.Host) bool { return n.Name == name })]
+func (a *act) busyNode() *rig.Host { return a.nodeNamed(a.guest().GetNode()) }
+
+func (w *walker) nodeNamed(name string) *rig.Host {
+	return w.rig.Nodes[slices.IndexFunc(w.rig.Nodes, func(n *rig.Host) bool { return n.Name == name })]
 }
 
 func (a *act) host() *rig.Host { return plan.Pick(a.rand, a.rig.Hosts()...) }
@@ -149,6 +150,7 @@ func fill(v rig.Volume) func(*act) error {
 		free := plan.Pick[uint64](a.rand, 0, 0, 4, 64)
 		return a.holdOn(a.rig.Nodes, func(h *rig.Host) (rig.Undo, error) {
 			a.log("  %s has %d free pages", h.Dir(v), free)
+			a.noteVolume(h, v)
 			return h.Fill(v, free)
 		})
 	}
@@ -162,8 +164,16 @@ func hide(v rig.Volume) func(*act) error {
 		}
 		return a.holdOn(hosts, func(h *rig.Host) (rig.Undo, error) {
 			a.log("  %s lacks %s", h.Name, h.Dir(v))
+			a.noteVolume(h, v)
 			return h.Hide(a.ctx, v)
 		})
+	}
+}
+
+// noteVolume notes that a node ends no guests without its journal.
+func (a *act) noteVolume(h *rig.Host, failing rig.Volume) {
+	if failing == rig.State {
+		a.note(func(t *turn) { t.Unended = append(t.Unended, h.Name) })
 	}
 }
 

@@ -172,6 +172,11 @@ func (w *walker) noteEvent(e *api.HistoryEntry) {
 		w.log("  event %s %s %s %s: %s", e.GetKind(), e.GetCluster(), e.GetNode(), e.GetGuest(), e.GetText())
 		w.saw("events", e.GetKind())
 	}
+	if slices.Contains(pausingOperations, op.GetKind()) {
+		t.Leaves = append(t.Leaves, model.Leave{
+			Span: model.Span{From: time.Unix(0, op.GetBegunUnixNs()), To: time.Unix(0, e.GetUnixNs())}, Cluster: e.GetCluster(),
+		})
+	}
 	switch e.GetKind() {
 	case "checkpoint-dropped":
 		t.Dropped = append(t.Dropped, e.GetText())

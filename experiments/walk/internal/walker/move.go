@@ -19,7 +19,8 @@ var errSkipped = errors.New("the step has nothing to work on")
 // scene is what the steps of one move share.
 type scene struct {
 	cluster string
-	shared  bool // the move has several steps, so any of them may fail
+	shared  bool     // the move has several steps, which may disturb each other
+	steps   []string // their names, and those of further faults; guarded by walker.mu
 
 	first     step
 	usual     time.Duration   // about how long it takes
@@ -35,6 +36,7 @@ type act struct {
 	ctx   context.Context
 	rand  *rand.Rand
 	ready func() // lets the first step begin, if this one leads
+	index int    // in steps
 }
 
 // move takes the steps of a move, and comes to rest.
@@ -62,6 +64,9 @@ func (w *walker) move(ctx context.Context, m plan.Move) error {
 	var failure error
 	for i, err := range w.perform(ctx, cluster, all, m.Seed) {
 		outcome := Succeeded
+		if r, refused := errors.AsType[*refusal](err); refused && !r.excused && (len(all) > 1 || r.inTime) {
+			r.excused = w.readEvents(ctx) == nil && w.turn.lostNode() && gone(r)
+		}
 		if errors.Is(err, errSkipped) {
 			outcome = Skipped
 		} else if taken = append(taken, all[i].name); unexcused(err) != nil {
@@ -70,9 +75,6 @@ func (w *walker) move(ctx context.Context, m plan.Move) error {
 			outcome = Excused
 		}
 		w.tally.Outcomes.add(all[i].name, outcome, 1)
-		if all[i].role != plan.Work {
-			w.disturbed = time.Now()
-		}
 	}
 	if len(taken) > 0 {
 		w.tally.moved(taken)
@@ -133,11 +135,14 @@ func (w *walker) perform(ctx context.Context, cluster string, all []step, seed u
 		s.usual = 2 * w.lease()
 	}
 	s.usual = cmp.Or(w.took[all[0].name], s.usual)
-	errs := make([]error, len(all))
+	for _, step := range all {
+		s.steps = append(s.steps, step.name)
+	}
+	errs, prepared := make([]error, len(all)), time.Now()
 	var leading, beside sync.WaitGroup
 	leading.Add(len(all) - 1)
 	for i := 1; i < len(all); i++ {
-		a := &act{w, s, ctx, rand.New(rand.NewPCG(seed, uint64(i+1))), sync.OnceFunc(leading.Done)}
+		a := &act{w, s, ctx, rand.New(rand.NewPCG(seed, uint64(i+1))), sync.OnceFunc(leading.Done), i}
 		beside.Go(func() {
 			defer a.ready()
 			if all[0].traits&lengthy != 0 && !a.oneIn(8) { // or it would only ever meet the first of many parts
@@ -155,13 +160,21 @@ func (w *walker) perform(ctx context.Context, cluster string, all []step, seed u
 	}
 	leading.Wait()
 	begun := time.Now()
-	errs[0] = all[0].run(&act{w, s, interruptible, rand.New(rand.NewPCG(seed, 1)), func() {}})
+	errs[0] = all[0].run(&act{w, s, interruptible, rand.New(rand.NewPCG(seed, 1)), func() {}, 0})
 	if errs[0] == nil {
 		w.took[all[0].name] = min(time.Since(begun), s.usual*5/4)
 	}
 	s.failure = errs[0]
 	close(over)
 	beside.Wait()
+	for i, step := range all {
+		if !errors.Is(errs[i], errSkipped) {
+			w.allowStandFor(step.name, prepared)
+		}
+	}
+	if lingers.of(s.steps...) {
+		w.disturbed = time.Now()
+	}
 	return errs
 }
 

@@ -21,7 +21,7 @@ func (a *act) evictBases() error {
 	if err != nil || len(paths) == 0 || g.GetPid() == 0 {
 		return cmp.Or(err, errSkipped)
 	}
-	node := a.rig.Nodes[slices.IndexFunc(a.rig.Nodes, func(n *rig.Host) bool { return n.Name == g.GetNode() })]
+	node := a.nodeNamed(g.GetNode())
 	a.log("  %s on %s cannot read %s", g.GetName(), node.Name, paths)
 	show, err := node.HideFile(a.ctx, paths[0])
 	if err != nil {

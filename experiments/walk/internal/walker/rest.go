@@ -44,6 +44,9 @@ func (w *walker) restAfter(ctx context.Context, work guest.Work) error {
 		return nil
 	})
 	if err == nil {
+		err = w.awaitSingle(ctx)
+	}
+	if err == nil {
 		err = w.collect(ctx)
 	}
 	if err == nil {
@@ -53,6 +56,7 @@ func (w *walker) restAfter(ctx context.Context, work guest.Work) error {
 		return err
 	}
 	w.turn.To = time.Now()
+	w.noteCopies()
 	err = w.model.Judge(w.turn.Turn)
 	w.turn = turn{Turn: model.Turn{Span: model.Span{From: w.turn.To}}}
 	w.notePolicies()

@@ -61,6 +61,11 @@ func (a *act) restoreBy(line, source string, clusters ...string) error {
 	}
 	for _, r := range rep.Branches {
 		a.saw("checkpoints restored", r.Level)
+		for _, n := range a.rig.Nodes {
+			if slices.ContainsFunc(r.NotEnded, func(why string) bool { return strings.HasPrefix(why, "node "+n.Name+":") }) {
+				a.note(func(t *turn) { t.Unended = append(t.Unended, n.Name) })
+			}
+		}
 		if r.FramesInjected > 0 {
 			a.saw("checkpoints restored", "with-frames-in-flight")
 		}
@@ -80,6 +85,9 @@ func (a *act) lacks(id string) func(*refusal) bool {
 	return func(r *refusal) bool {
 		if a.inDoubt(r) {
 			return true
+		}
+		if a.shared { // it cannot ask the coordinator
+			return id != "" && r.says(statusNotFound, id)
 		}
 		return id != "" && r.status == statusNotFound && a.list(a.ctx) == nil &&
 			!slices.ContainsFunc(a.turn.Listed, func(c model.Checkpoint) bool { return c.ID == id })

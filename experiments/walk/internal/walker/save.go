@@ -2,9 +2,11 @@ package walker
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"fermata/experiments/walk/internal/image/content"
 	"fermata/experiments/walk/internal/model"
@@ -37,9 +39,24 @@ func (a *act) take(flags ...string) error {
 		t.Taken = append(t.Taken, model.Checkpoint{
 			ID: rep.ID, Cluster: a.cluster, Epoch: rep.Epoch, Cut: rep.span,
 			Transient: rep.Level == api.LevelTransient, Labelled: rep.Label != "", Final: rep.Final,
+			Pauses: rep.pauses(),
 		})
 	})
 	return a.judgeHooks(rep)
+}
+
+// pauses returns for how long a checkpoint says that it has paused each guest.
+func (r report) pauses() map[string]time.Duration {
+	var guests []struct {
+		Name    string
+		PauseMS float64 `json:"pause_ms"`
+	}
+	_ = json.Unmarshal(r.Guests, &guests) // a mere number says nothing
+	pauses := map[string]time.Duration{}
+	for _, g := range guests {
+		pauses[g.Name] = time.Duration(g.PauseMS * float64(time.Millisecond))
+	}
+	return pauses
 }
 
 // judgeHooks checks that the hooks of a checkpoint have succeeded, unless something has disturbed them.
@@ -61,8 +78,9 @@ func (a *act) final() error {
 		flags += " --transient"
 	}
 	a.note(func(t *turn) { t.mayFall = true })
-	end := a.stampAll()
+	end, begun := a.stampAll(), time.Now()
 	err := a.take("--then stop", flags)
+	a.allowStand(model.Leave{Span: model.Span{From: begun}, Cluster: a.cluster}, 0)
 	if end(); err != nil {
 		return err
 	}

@@ -108,7 +108,7 @@ networks: [%s]
 policies: {pause_budget: %s, skew_budget: 0s}
 defaults: {%s, disks: [%s]}
 guests:
-%s`, original, w.networks(), w.patience()/4, w.machineKeys(), strings.Join(disks, ", "), w.guestEntries())
+%s`, original, w.networks(), w.pauseBudget(), w.machineKeys(), strings.Join(disks, ", "), w.guestEntries())
 }
 
 // networkNames has a name for the network of each card.

@@ -40,6 +40,9 @@ const (
 	onRepo
 	onRound
 	onLazy
+	onFinal
+
+	everySubject = onTier | onRepo | onRound | onLazy | onFinal
 
 	ofCampaign = saved | lengthy | onRepo | onLazy
 	ofCeph     = ceph | staple | lasts | onRepo
@@ -63,10 +66,11 @@ var steps = []step{
 	{"follow", plan.Solo, 2, saved, nil, (*act).followConsole},
 	{"branch", plan.Work, 6, saved | onLazy, restorePoints, (*act).branch},
 	{"boot", plan.Work, 2, claims, restorePoints, (*act).boot},
-	{"final", plan.Work, 8, saves | claims | undrained | onRound | onRepo, plannedPoints, (*act).final},
-	{"node-drain", plan.Work, 4, claims | onRound, plannedPoints, (*act).drainNode},
-	{"node-leave", plan.Work, 5, claims | undrained | onTier | onRepo, plannedPoints, (*act).leave},
-	{"no-room", plan.Work, 5, claims | undrained | onRound | onRepo, plannedPoints, (*act).waitForRoom},
+	{"final", plan.Work, 8, saves | claims | undrained | onRound | onRepo | onFinal, plannedPoints, (*act).final},
+	{"node-drain", plan.Work, 4, claims | onRound | onFinal, plannedPoints, (*act).drainNode},
+	{"node-leave", plan.Work, 5, claims | undrained | onTier | onRepo | onFinal, plannedPoints, (*act).leave},
+	{"no-room", plan.Work, 5, claims | undrained | onRound | onRepo | onFinal, plannedPoints, (*act).waitForRoom},
+	{"short-notice", plan.Solo, 1, 0, nil, (*act).shortNotice},
 	{"delete-cluster", plan.Work, 4, saved | undrained | claims | onRepo, drainPoints, (*act).deleteCluster},
 	{"down", plan.Work, 4, saved | undrained | claims | onRepo | onLazy, drainPoints, (*act).down},
 	{"reboot", plan.Work, 3, onRound, nil, (*act).reboot},
@@ -100,6 +104,7 @@ var steps = []step{
 
 	{"cancel", plan.Rider, 24, staple | leads | onRound, nil, (*act).cancel},
 	{"failpoint", plan.Rider, 24, leads | onRound, nil, (*act).failAtPoint},
+	{"slow-storage", plan.Rider, 48, staple | leads | onFinal, nil, (*act).slowStorage},
 	{"kill-coordinator", plan.Fault, 2, 0, nil, kill(rig.Coordinator)},
 	{"kill-agent", plan.Fault, 4, 0, nil, kill(rig.Agent)},
 	{"kill-data-plane", plan.Fault, 2, 0, nil, kill(rig.DataPlane)},
@@ -148,7 +153,7 @@ func (w *walker) options() (all []plan.Option) {
 		possible := (s.traits&tiered == 0 || w.Settings.TierMiB > 0) && (s.traits&contained == 0 || w.Settings.Container)
 		if possible && (s.traits&ceph == 0 || w.Ceph) && !slices.Contains(w.Without, s.name) {
 			all = append(all, plan.Option{
-				Name: s.name, Role: s.role, Weight: s.weight, Subjects: uint(s.traits & (onTier | onRepo | onRound | onLazy)),
+				Name: s.name, Role: s.role, Weight: s.weight, Subjects: uint(s.traits & everySubject),
 				Staple: s.traits&staple != 0, Claims: s.traits&claims != 0, Reveals: s.traits&reveals != 0,
 				Saves: s.traits&saves != 0,
 			})
