@@ -35,7 +35,8 @@
 // The agent dies. The data plane outlives the agent. Frames, gates, colours, links and recorded frames stay
 // as they are. Only the cut that the agent had open ends: the gates that were closed for it open, and its
 // round fails. Gates that wait for release-guests stay closed. If an agent does not open a gate within the
-// pause budget plus two seconds, the gate opens by itself, and the round fails.
+// pause budget plus two seconds, the gate opens by itself, and the round fails. While a final round keeps a
+// guest paused, the agent renews that time every second.
 //
 // The data plane dies. The frames in its memory are lost: those in the queues of cards, 4 MiB for each link
 // and direction, and those that an uplink holds. Frames in the sockets to QEMU survive, because QEMU holds

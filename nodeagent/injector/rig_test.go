@@ -413,6 +413,14 @@ func (r *rig) counts() {
 // send sends frames from the card of the guest idle to the guest busy, and returns when the switch has passed them on.
 func (r *rig) send(frames int) {
 	r.t.Helper()
+	want := r.status("busy").GetNics()[0].GetFramesSent() + uint64(frames)
+	r.write(frames, frameType, 60)
+	r.await("the switch to pass frames on", func() bool { return r.status("busy").GetNics()[0].GetFramesSent() >= want })
+}
+
+// write writes frames for the guest busy to the card of the guest idle.
+func (r *rig) write(frames int, kind uint16, bytes int) {
+	r.t.Helper()
 	machine := r.machine("idle")
 	args, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", machine.PID))
 	r.must(err)
@@ -422,15 +430,13 @@ func (r *rig) send(frames int) {
 	r.must(err)
 	card, err := process.TakeFile(fd, "card")
 	r.must(errors.Join(err, process.Release()))
-	frame := binary.BigEndian.AppendUint16([]byte{2, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 2}, frameType)
-	frame = append(frame, make([]byte, 60-len(frame))...)
-	want := r.status("busy").GetNics()[0].GetFramesSent() + uint64(frames)
+	frame := binary.BigEndian.AppendUint16([]byte{2, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 2}, kind)
+	frame = append(frame, make([]byte, bytes-len(frame))...)
 	for range frames {
 		_, err := card.Write(frame)
 		r.must(err)
 	}
 	r.must(card.Close())
-	r.await("the switch to pass frames on", func() bool { return r.status("busy").GetNics()[0].GetFramesSent() >= want })
 }
 
 // echoes waits until the guest busy has answered exactly so many frames.

@@ -46,6 +46,7 @@ func (s *session) resume(ctx context.Context) error {
 		wg.Go(func() { errs[i] = s.resumeGuest(ctx, g) })
 	}
 	wg.Wait()
+	s.endGates()
 	s.endCut()
 	s.haste.End()
 	return errors.Join(errs...)
@@ -72,6 +73,7 @@ func (s *session) resumeGuest(ctx context.Context, g *guestCut) error {
 		g.times.begin(stepUngate)
 	}
 	g.phase = gated
+	s.endGates() // only now, because it may wait for the data plane
 	err := s.node.Wire.Ungate(g.Guest) // before anything else, because the guest is silent until then
 	if err == nil {
 		g.phase = runs

@@ -43,6 +43,8 @@ type session struct {
 	between step   // step to which time between other steps counts: stepChannels in a barrier cut, else stepOther
 	guests  []*guestCut
 
+	stopGates func() // ends keepGates; nil before that
+
 	haste *sentry.Haste // lets guests that a fault slows down run at full speed until they are cut
 	thaw  *sentry.Haste // lets frozen guests run until the round ends, because it needs their monitors
 

@@ -41,12 +41,13 @@ func (s *session) refuseStay() error {
 	return nil
 }
 
-// keepStopped ends the cut. It opens the ingress of the guests, so that whoever resumes them need not.
-func (s recordedSession) keepStopped(ctx context.Context) (next resumedSession, err error) {
+// keepStopped ends the cut. The gates of the guests remain closed for as long as renewals has values.
+func (s recordedSession) keepStopped(ctx context.Context, renewals <-chan struct{}) (next resumedSession, err error) {
 	if err := failpoint.Inject(ctx, failpoint.AgentBeforeResume); err != nil {
 		return next, err
 	}
 	defer s.endCut()
+	s.keepGates(renewals)
 	return resumedSession(s), s.each(ctx, "stay", func(ctx context.Context, g *guestCut) error {
 		if err := s.node.Watchdog.Prolong(g.Machine.State().WatchdogPath, stayWatch); err != nil {
 			return err
@@ -58,10 +59,9 @@ func (s recordedSession) keepStopped(ctx context.Context) (next resumedSession, 
 		}
 		g.Hooks.Keep()
 		g.times.begin(stepUngate)
-		err := s.node.Wire.Ungate(g.Guest)
 		g.times.begin(stepEnd)
 		g.times.enter(g.report)
-		return err
+		return s.keepGate(ctx, g)
 	})
 }
 
@@ -70,6 +70,7 @@ func (w *worker) dropGuests() error {
 	if w.session == nil {
 		return nil
 	}
+	w.session.endGates()
 	var errs []error
 	for _, g := range w.session.guests {
 		g.phase = runs
@@ -79,12 +80,16 @@ func (w *worker) dropGuests() error {
 	return errors.Join(append(errs, w.discard())...)
 }
 
-// renewWatch shows the watchdog that the state machine is still able to resume the guests that stay.
+// renewWatch shows the watchdog and the data plane that the state machine can still resume the guests that stay.
 func (r *Rounds) renewWatch() {
 	if !r.member.Stays(r.member.Epoch()) || time.Since(r.renewed) < renewEvery {
 		return
 	}
 	r.renewed = time.Now()
+	select {
+	case r.worker.renewals <- struct{}{}:
+	default:
+	}
 	for _, g := range r.cluster.Guests() {
 		if err := r.node.Watchdog.Prolong(g.Machine.State().WatchdogPath, stayWatch); err != nil {
 			r.node.Host.Log.Error("the watchdog does not answer", "error", err)

@@ -24,7 +24,8 @@ import (
 //
 // Concurrency: hand may be called while run is running.
 type worker struct {
-	rounds *Rounds // immutable
+	rounds   *Rounds       // immutable
+	renewals chan struct{} // has room for one value, which renewWatch sends; immutable
 
 	// Only the goroutine of run accesses these:
 	session *session // state of the present round; nil if there is none
@@ -52,7 +53,7 @@ func newWorker(r *Rounds) *worker {
 	n, name := r.node, r.cluster.Name
 	source := n.Tier.Source(name)
 	return &worker{
-		rounds: r, wake: make(chan struct{}, 1), source: source,
+		rounds: r, wake: make(chan struct{}, 1), renewals: make(chan struct{}, 1), source: source,
 		storedBases: map[repository.Ref]storedBase{}, usage: map[string]usage{},
 		chain: &pages.Chain{
 			Cluster: name, Node: n.Host.Node, Tier: source, Open: n.Storage.Within,
@@ -238,7 +239,7 @@ func (w *worker) advance(workerCtx, ctx context.Context, present phase, a round.
 			return s.resumeGuests(ctx)
 		}
 		if a.Kind == round.KeepStopped {
-			return s.keepStopped(ctx)
+			return s.keepStopped(ctx, w.renewals)
 		}
 	case resumedSession:
 		if a.Kind == round.StartPersist {
