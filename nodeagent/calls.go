@@ -11,6 +11,7 @@ import (
 
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/lifecycle"
+	"fermata/nodeagent/member"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
@@ -141,12 +142,15 @@ func (a *Agent) StayRound(ctx context.Context, in *api.StayRoundRequest) (*api.S
 	}
 	epoch, token := round.Epoch(id.GetEpoch()), c.Token(id.GetFence())
 	reply := &api.StayRoundReply{Ended: c.EndedAt(epoch)}
-	switch r := c.Rounds(); {
+	switch r, _ := c.Rounds().(*member.Rounds); {
 	case r == nil:
 	case in.GetResume():
 		err = r.Wake(ctx, epoch, token)
+	case in.GetRunOn():
+		err = r.RunOn(ctx, epoch, token)
 	default:
 		reply.Paused, err = r.Prolong(ctx, epoch, token)
+		reply.Resumed = err == nil && !reply.Paused && r.HasResumed(ctx, epoch)
 	}
 	return reply, err
 }

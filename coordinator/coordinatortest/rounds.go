@@ -134,8 +134,12 @@ func (a *Agent) StayRound(ctx context.Context, in *api.StayRoundRequest) (*api.S
 		case in.GetResume():
 			c.member.machine.Wake(round.Epoch(id.GetEpoch()), c.token)
 			c.member.work(ctx)
+		case in.GetRunOn():
+			c.member.machine.RunOn(round.Epoch(id.GetEpoch()), c.token)
+			c.member.work(ctx)
 		default:
 			reply.Paused = c.member.machine.Prolong(round.Epoch(id.GetEpoch()), c.token)
+			reply.Resumed = c.member.machine.HasResumed(round.Epoch(id.GetEpoch()))
 		}
 		return nil
 	})

@@ -11,18 +11,22 @@ import (
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/nodeconn"
 	"fermata/protocol/api"
+	"fermata/protocol/fault"
 	"fermata/protocol/wait"
 )
 
 const (
 	// stayLease is how long the guests of a final round stay paused without a word from their coordinator.
 	stayLease = 20 * time.Second
-	// stayRenewal is the pause between two renewals of that lease, and the time that a node has for its answer.
-	stayRenewal = stayLease / 5
+	// stayRenewal is the pause between two renewals of that lease. Guests may be paused for that long beside others
+	// that run.
+	stayRenewal = time.Second
+	// stayAnswer is the time that a node has for its answer to a renewal.
+	stayAnswer = stayLease / 5
 )
 
-// Stay keeps the guests of a final round paused, also beyond the round, and finds out whether they have run. Its
-// methods are about the latest round that had it in its Job.
+// Stay keeps the guests of a final round paused, also beyond the round, and finds out whether they have run. As soon
+// as some have, it lets all run. Its methods are about the latest round that had it in its Job.
 //
 // Concurrency: one goroutine at a time.
 type Stay struct {
@@ -48,13 +52,55 @@ func (s *Stay) begin(ctx context.Context, job Job) {
 	s.endRenewals()
 	s.round, s.members = wireOf(job), job.Members
 	ctx, s.stop = context.WithCancel(ctx)
+	holds, broken := context.WithCancelCause(ctx) // ends with ctx at the latest
 	for _, node := range s.members {
 		s.renewals.Go(func() {
-			for wait.For(ctx, stayRenewal) == nil {
-				_, _ = s.call(ctx, node, stayRenewal, false) // Paused finds out if the lease has ended
-			}
+			broken(renew(holds, node.Name, func() (*api.StayRoundReply, error) {
+				return s.call(holds, node, stayAnswer, &api.StayRoundRequest{})
+			}))
+			s.letRun(ctx, node, context.Cause(holds))
 		})
 	}
+}
+
+// renew renews the lease of a node until ctx ends. Its error says why the node's guests have not stayed.
+func renew(ctx context.Context, node string, prolong func() (*api.StayRoundReply, error)) error {
+	heard := time.Now()
+	for wait.For(ctx, stayRenewal) == nil {
+		reply, err := prolong()
+		switch silence := time.Since(heard); {
+		case reply.GetResumed():
+			return fmt.Errorf("guests on node %s have run after the cut", node)
+		case err == nil:
+			heard = time.Now()
+		case silence > patience(err):
+			return fmt.Errorf("node %s has not answered for %s: %w", node, silence.Round(time.Second), err)
+		}
+	}
+	return nil
+}
+
+// patience returns how long renewals may fail with err before the node's guests count as resumed. An agent that cannot
+// be reached has most likely died, and its watchdog has resumed them at once.
+func patience(err error) time.Duration {
+	if fault.ClassOf(err) == fault.Unavailable {
+		return nodeconn.ReachBudget
+	}
+	return stayLease
+}
+
+// letRun asks a node to resume its guests and to go on with the round, until ctx ends. The repetitions reach a node
+// that had not finished its cut, and renew the lease of one that is too old to obey.
+func (s *Stay) letRun(ctx context.Context, node deploy.Node, why error) {
+	if ctx.Err() != nil {
+		return
+	}
+	s.d.cfg.Logger.Warn("resuming guests, because their checkpoint can no longer be final",
+		"cluster", s.round.GetCluster(), "node", node.Name, "reason", why)
+	_ = wait.Until(ctx, stayRenewal, func() (bool, error) { // fails only when ctx ends
+		_, _ = s.call(ctx, node, stayAnswer, &api.StayRoundRequest{RunOn: true}) // otherwise its lease ends
+		return false, nil
+	})
 }
 
 func (s *Stay) endRenewals() {
@@ -62,15 +108,16 @@ func (s *Stay) endRenewals() {
 	s.renewals.Wait()
 }
 
-func (s *Stay) call(ctx context.Context, node deploy.Node, limit time.Duration, resume bool) (
+func (s *Stay) call(ctx context.Context, node deploy.Node, limit time.Duration, req *api.StayRoundRequest) (
 	*api.StayRoundReply, error,
 ) {
 	client, err := s.d.cfg.Nodes.Client(node.Name, node.Address)
 	if err != nil {
 		return nil, err
 	}
+	req.Round = s.round
 	return nodeconn.Once(ctx, limit, func(ctx context.Context) (*api.StayRoundReply, error) {
-		return client.StayRound(ctx, &api.StayRoundRequest{Round: s.round, Resume: resume})
+		return client.StayRound(ctx, req)
 	})
 }
 
@@ -83,7 +130,7 @@ func (s *Stay) all(ctx context.Context, resume bool, good func(*api.StayRoundRep
 	var calls sync.WaitGroup
 	for i, node := range s.members {
 		calls.Go(func() {
-			if reply, err := s.call(ctx, node, s.d.cfg.Finish, resume); err != nil {
+			if reply, err := s.call(ctx, node, s.d.cfg.Finish, &api.StayRoundRequest{Resume: resume}); err != nil {
 				errs[i] = fmt.Errorf("node %s does not say what its guests do: %w", node.Name, err)
 			} else if !good(reply) {
 				errs[i] = fmt.Errorf("guests on node %s may have run after the cut", node.Name)

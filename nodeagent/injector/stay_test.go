@@ -22,6 +22,7 @@ func TestFinalRound_LetsGuestsGoOnUnharmed(t *testing.T) {
 	r := newRig(t)
 	r.bootPair()
 	r.step("frames", testFramesDuringStay)
+	r.step("image", testRunOn)
 }
 
 // testFramesDuringStay sends a paused guest more than the queue of an open card takes.
@@ -40,4 +41,14 @@ func testFramesDuringStay(r *rig) {
 	if c := card(); c.GetFramesDropped() > 0 {
 		r.t.Errorf("the guest goes on without some of its frames: %v", c)
 	}
+}
+
+// testRunOn lets the guests write to their memory between the cut of a final round and the storing of its image.
+func testRunOn(r *rig) {
+	round := r.stay()
+	_, err := r.node.StayRound(r.t.Context(), &api.StayRoundRequest{Round: round, RunOn: true})
+	r.must(err)
+	r.counts()
+	r.restore(r.complete(round), api.WayEager)
+	r.counts() // it checks its memory against its registers
 }

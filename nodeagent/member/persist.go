@@ -58,7 +58,7 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 		if err != nil {
 			return nil, fmt.Errorf("persist: guest %s: %w", g.Spec.Name, err)
 		}
-		if g.phase == runs {
+		if !g.kept {
 			g.noteHook(g.Hooks.Await(ctx))
 		}
 		g.Image.Store(proto.CloneOf(gi))

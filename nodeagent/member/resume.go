@@ -66,14 +66,16 @@ func (s *session) resumeGuest(ctx context.Context, g *guestCut) error {
 			// Its saved state is still valid.
 			s.node.Host.Log.Warn("guest ended while it was paused", "cluster", s.cluster.Name, "guest", g.Spec.Name, "error", err)
 		case errors.Is(err, vmm.ErrRan):
-			g.ran = true
+			if !g.kept {
+				g.ran = true
+			}
 		case err != nil:
 			return err
 		}
 		g.times.begin(stepUngate)
 	}
 	g.phase = gated
-	s.endGates() // only now, because it may wait for the data plane
+	s.endGates()                       // only now, because it may wait for the data plane
 	err := s.node.Wire.Ungate(g.Guest) // before anything else, because the guest is silent until then
 	if err == nil {
 		g.phase = runs
@@ -83,7 +85,9 @@ func (s *session) resumeGuest(ctx context.Context, g *guestCut) error {
 	if stood {
 		g.times.begin(stepEnd)
 		g.Machine.ForgetPause()
-		g.times.enter(g.report)
+		if !g.kept {
+			g.times.enter(g.report)
+		}
 		g.times.log(s.node.Host.Log, "cluster", s.cluster.Name, "epoch", s.epoch, "guest", g.Spec.Name)
 		if err := s.node.Watchdog.Release(g.Machine.State().WatchdogPath); err != nil {
 			// This does not fail the round: the guest already runs, and the watchdog could do no

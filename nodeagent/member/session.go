@@ -63,6 +63,7 @@ type guestCut struct {
 	dropped uint64 // frames that its NICs on bridges had dropped before the round
 
 	phase guestPhase
+	kept  bool // it has stayed paused beyond a complete cut, so its image and report no longer depend on how that ends
 	times timeline
 	held  time.Time // since when the watchdog watches it, at the earliest
 

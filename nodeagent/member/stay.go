@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -57,6 +58,7 @@ func (s recordedSession) keepStopped(ctx context.Context, renewals <-chan struct
 		} else if !still { // what was saved of it is not consistent
 			return fault.New(fault.Deadline, "another program has resumed it, or its pause budget of %s is used up", s.budget)
 		}
+		g.kept = true
 		g.Hooks.Keep()
 		g.times.begin(stepUngate)
 		g.times.begin(stepEnd)
@@ -113,6 +115,55 @@ func (r *Rounds) Prolong(ctx context.Context, e round.Epoch, t round.Token) (boo
 		return false, err
 	}
 	return stillPaused(ctx, r.cluster.Guests())
+}
+
+// HasResumed reports whether a guest is known to have run or died since the cut of a round.
+func (r *Rounds) HasResumed(ctx context.Context, e round.Epoch) bool {
+	stays := func(m *round.Member) bool { return m.Stays(e) }
+	ran := false
+	if stayed, _ := query(ctx, r, stays); stayed { // an error is no evidence
+		still, err := stillPaused(ctx, r.cluster.Guests())
+		ran = err == nil && !still
+	}
+	// Guests are given up before they are ended, so this must come second.
+	resumed, _ := query(ctx, r, func(m *round.Member) bool { return m.HasResumed(e) || ran && stays(m) })
+	return resumed
+}
+
+// RunOn resumes the guests of a final round, which goes on like an ordinary one. It does not wait for that.
+func (r *Rounds) RunOn(ctx context.Context, e round.Epoch, t round.Token) error {
+	return r.ask(ctx, func(m *round.Member) { m.RunOn(e, t) })
+}
+
+// resumeMeanwhile carries out the ResumeGuests that overtake the storing of the image, until end is called. They must
+// not touch what persist uses.
+func (w *worker) resumeMeanwhile(workerCtx context.Context, s resumedSession) (end func()) {
+	over := make(chan struct{})
+	var resumer sync.WaitGroup
+	resumer.Go(func() {
+		for {
+			w.mu.Lock()
+			a, ok := w.queue.Overtake()
+			w.mu.Unlock()
+			if !ok {
+				select {
+				case <-w.wake: // run looks at the queue before it waits for this again
+					continue
+				case <-over:
+					return
+				}
+			}
+			if err := s.tryResume(workerCtx); err != nil {
+				w.rounds.failed(a.Round.Epoch, a.Kind.Step(), err)
+			} else {
+				w.rounds.post(func(m *round.Member) { m.GuestsResumed(a.Round.Epoch) })
+			}
+		}
+	})
+	return sync.OnceFunc(func() {
+		close(over)
+		resumer.Wait()
+	})
 }
 
 // MayStay implements guest.Rounds.

@@ -243,7 +243,10 @@ func (w *worker) advance(workerCtx, ctx context.Context, present phase, a round.
 		}
 	case resumedSession:
 		if a.Kind == round.StartPersist {
-			return nil, w.persist(ctx, s, a.Round.Epoch)
+			return nil, w.persist(workerCtx, ctx, s, a.Round.Epoch)
+		}
+		if a.Kind == round.ResumeGuests { // the image of a final round may still be stored
+			return s, s.tryResume(ctx)
 		}
 	}
 	// These actions begin or end a round. They are possible in every phase.
@@ -273,7 +276,9 @@ func (w *worker) advance(workerCtx, ctx context.Context, present phase, a round.
 	}
 }
 
-func (w *worker) persist(ctx context.Context, s resumedSession, epoch round.Epoch) error {
+func (w *worker) persist(workerCtx, ctx context.Context, s resumedSession, epoch round.Epoch) error {
+	endResuming := w.resumeMeanwhile(workerCtx, s)
+	defer endResuming()
 	r := w.rounds
 	r.done.Store(0)
 	r.total.Store(0)
@@ -305,6 +310,7 @@ func (w *worker) persist(ctx context.Context, s resumedSession, epoch round.Epoc
 	if err != nil {
 		return fmt.Errorf("encode image: %w", err)
 	}
+	endResuming()
 	// Free the round's memory now, because its outcome may take long to arrive.
 	if err := w.discard(); err != nil {
 		return err

@@ -12442,9 +12442,12 @@ func (*FinishRoundReply) Descriptor() ([]byte, []int) {
 }
 
 type StayRoundRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Round         *Round                 `protobuf:"bytes,1,opt,name=round,proto3" json:"round,omitempty"`
-	Resume        bool                   `protobuf:"varint,2,opt,name=resume,proto3" json:"resume,omitempty"` // the call returns when the guests run; otherwise they stay for another stay_ms
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Round  *Round                 `protobuf:"bytes,1,opt,name=round,proto3" json:"round,omitempty"`
+	Resume bool                   `protobuf:"varint,2,opt,name=resume,proto3" json:"resume,omitempty"` // the call returns when the guests run; otherwise they stay for another stay_ms
+	// run_on resumes the guests, but the node goes on storing their image. An agent that does not know this field lets
+	// them stay.
+	RunOn         bool `protobuf:"varint,3,opt,name=run_on,json=runOn,proto3" json:"run_on,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12493,11 +12496,19 @@ func (x *StayRoundRequest) GetResume() bool {
 	return false
 }
 
-// StayRoundReply has neither field set if a guest may have run since the round's cut.
+func (x *StayRoundRequest) GetRunOn() bool {
+	if x != nil {
+		return x.RunOn
+	}
+	return false
+}
+
+// StayRoundReply has neither paused nor ended set if a guest may have run since the round's cut.
 type StayRoundReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Paused        bool                   `protobuf:"varint,1,opt,name=paused,proto3" json:"paused,omitempty"` // all guests have been paused since the cut
-	Ended         bool                   `protobuf:"varint,2,opt,name=ended,proto3" json:"ended,omitempty"`   // they were paused from the cut until the node ended them
+	Paused        bool                   `protobuf:"varint,1,opt,name=paused,proto3" json:"paused,omitempty"`   // all guests have been paused since the cut
+	Ended         bool                   `protobuf:"varint,2,opt,name=ended,proto3" json:"ended,omitempty"`     // they were paused from the cut until the node ended them
+	Resumed       bool                   `protobuf:"varint,3,opt,name=resumed,proto3" json:"resumed,omitempty"` // a guest has run or died since the cut; never true before the cut, or because the node ends guests
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -12542,6 +12553,13 @@ func (x *StayRoundReply) GetPaused() bool {
 func (x *StayRoundReply) GetEnded() bool {
 	if x != nil {
 		return x.Ended
+	}
+	return false
+}
+
+func (x *StayRoundReply) GetResumed() bool {
+	if x != nil {
+		return x.Resumed
 	}
 	return false
 }
@@ -14865,13 +14883,15 @@ const file_fermata_proto_rawDesc = "" +
 	"\x12FinishRoundRequest\x12'\n" +
 	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\x12\x1c\n" +
 	"\tcommitted\x18\x02 \x01(\bR\tcommitted\"\x12\n" +
-	"\x10FinishRoundReply\"S\n" +
+	"\x10FinishRoundReply\"j\n" +
 	"\x10StayRoundRequest\x12'\n" +
 	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\x12\x16\n" +
-	"\x06resume\x18\x02 \x01(\bR\x06resume\">\n" +
+	"\x06resume\x18\x02 \x01(\bR\x06resume\x12\x15\n" +
+	"\x06run_on\x18\x03 \x01(\bR\x05runOn\"X\n" +
 	"\x0eStayRoundReply\x12\x16\n" +
 	"\x06paused\x18\x01 \x01(\bR\x06paused\x12\x14\n" +
-	"\x05ended\x18\x02 \x01(\bR\x05ended\"2\n" +
+	"\x05ended\x18\x02 \x01(\bR\x05ended\x12\x18\n" +
+	"\aresumed\x18\x03 \x01(\bR\aresumed\"2\n" +
 	"\x16DrainCheckpointRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\"\x99\x03\n" +
 	"\n" +

@@ -34,7 +34,8 @@ const (
 	// recording. ResumeGuests follows.
 	RecordChannels
 	// ResumeGuests lets every guest run and opens its gates. It may come more than
-	// once, and even if no guest is stopped. Answered with GuestsResumed.
+	// once, and even if no guest is stopped. It does not wait for the end of
+	// StartPersist; see Queue.Overtake. Answered with GuestsResumed.
 	ResumeGuests
 	// StartPersist makes the image durable. Answered with PersistDone.
 	StartPersist
@@ -43,7 +44,7 @@ const (
 	// once. Not answered.
 	KeepImage
 	// Abandon cancels the action in progress and drops the waiting actions of the
-	// round. It is the only action that does not wait for earlier ones. Neither Abandon
+	// round. It waits for no earlier action. Neither Abandon
 	// nor the cancelled action needs an answer.
 	Abandon
 	// DiscardImage frees everything that the node holds for the round. The next image

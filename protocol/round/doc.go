@@ -47,7 +47,8 @@
 //     nothing of this Ready and call JournalFailed.
 //  2. Put Actions into the Queue of a worker, which carries them out one after the
 //     other. Only Abandon takes effect at once: it cancels the action in progress
-//     and drops the waiting actions of its round. The driver must not wait for the
+//     and drops the waiting actions of its round. ResumeGuests is carried out
+//     beside a StartPersist in progress. The driver must not wait for the
 //     worker, because Tick, which ends pauses, must never be delayed.
 //  3. Send Replies.
 //
@@ -152,6 +153,9 @@
 // coordinator renews it with Prolong, and ends it with Wake. It also ends with its time, with an abort or a failure, with
 // a newer round and with the agent. Before the driver ends guests, it calls GiveUpGuests, so that they do not run once
 // more.
+//
+// If one member has resumed its guests (HasResumed), the round can no longer be final. The coordinator then calls RunOn
+// on all. That ends their stay, but not the round: they store their images while the guests run.
 //
 // The member writes its journal while the guests stay. If that hangs, it cannot resume them. So the driver renews the
 // deadline of its watchdog from the goroutine that calls Tick.

@@ -68,7 +68,8 @@ type Member struct {
 	asked       map[Call]bool // calls that are not answered yet
 	payload     []byte        // payload of the answer to Persist
 	stay        stay
-	stayTicks   int // until guests that stay are resumed
+	stayTicks   int  // until guests that stay are resumed
+	givenUp     bool // the guests stayed until GiveUpGuests
 
 	unsaved       bool // the state has changed since the last journal
 	journalBroken bool // the journal could not be written since the last Tick

@@ -4,10 +4,11 @@ package round
 //
 //	            GuestsKept           Wake, no Prolong in time, abort,           GuestsResumed
 //	noStay ───────────────▶ staying ─────────────────────────────────▶ waking ───────────────▶ noStay
-//	   ▲                       │     failure, newer round
+//	   ▲                       │     failure, newer round, RunOn
 //	   └───── GiveUpGuests ────┘
 //
-// Before the image is durable, the round fails instead, and MemberFailing takes the place of waking.
+// Before the image is durable, only RunOn leads to waking. Otherwise the round fails, and MemberFailing takes the place
+// of waking.
 type stay uint8
 
 const (
@@ -52,13 +53,26 @@ func (m *Member) Wake(e Epoch, t Token) {
 	}
 }
 
+// HasResumed reports whether guests run again, or are about to, since the cut of a round.
+func (m *Member) HasResumed(e Epoch) bool {
+	return e == m.epoch && m.phase >= MemberResumed && m.stay != staying && !m.givenUp
+}
+
+// RunOn resumes the guests of a final round, if they stay. The round goes on like an ordinary one, because the image
+// was fixed at the cut.
+func (m *Member) RunOn(e Epoch, t Token) {
+	if m.Stays(e) && t >= m.token {
+		m.beginWaking()
+	}
+}
+
 // GiveUpGuests tells the Member that its guests are about to be ended. If they stay and their image is durable, they
 // are never resumed, and it returns true.
 func (m *Member) GiveUpGuests() bool {
 	if m.stay != staying || m.phase < MemberPersisted {
 		return false
 	}
-	m.stay = noStay
+	m.stay, m.givenUp = noStay, true
 	m.act(DropGuests)
 	return true
 }
@@ -77,16 +91,20 @@ func (m *Member) tickStay() {
 	}
 }
 
-// wake resumes guests that stay.
+// wake resumes guests that stay, and gives up an image that is not durable yet.
 func (m *Member) wake(reason string) {
 	switch {
-	case m.stay != staying:
-	case m.phase < MemberPersisted: // the worker may be storing the image, and only Abandon interrupts that
+	case m.stay == noStay:
+	case m.phase < MemberPersisted:
 		m.fail(reason)
-	default:
-		m.stay, m.resumeAgain = waking, false
-		m.act(ResumeGuests)
+	case m.stay == staying:
+		m.beginWaking()
 	}
+}
+
+func (m *Member) beginWaking() {
+	m.stay, m.resumeAgain = waking, false
+	m.act(ResumeGuests)
 }
 
 // woken ends the stay when the guests run.

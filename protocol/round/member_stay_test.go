@@ -111,6 +111,33 @@ func TestStay_EndsTheRoundIfItEndsBeforeTheImageIsDurable(t *testing.T) {
 	f.want(round.StartPersist, round.Abandon, round.ResumeGuests, round.DiscardImage)
 }
 
+func TestRunOn_ResumesGuestsAndKeepsTheirImage(t *testing.T) {
+	f := newFinalRound(t)
+	f.call(round.CallPersist, round.OutcomeNone)
+	f.RunOn(finalEpoch-1, finalToken)
+	f.RunOn(finalEpoch, finalToken-1)
+	if f.want(round.StartPersist); f.HasResumed(finalEpoch) {
+		t.Error("an older round or coordinator has ended the stay")
+	}
+	f.RunOn(finalEpoch, finalToken)
+	f.RunOn(finalEpoch, finalToken)
+	f.want(round.ResumeGuests)
+	f.GuestsResumed(finalEpoch)
+	f.PersistDone(finalEpoch, nil)
+	f.call(round.CallFinish, round.Committed)
+	if f.want(round.KeepImage); !f.HasResumed(finalEpoch) || f.Stopped() || f.GiveUpGuests() {
+		t.Error("guests that run count as staying")
+	}
+}
+
+func TestRunOn_DoesNotDelayAnAbort(t *testing.T) {
+	f := newFinalRound(t)
+	f.call(round.CallPersist, round.OutcomeNone)
+	f.RunOn(finalEpoch, finalToken)
+	f.call(round.CallFinish, round.Aborted)
+	f.want(round.StartPersist, round.ResumeGuests, round.Abandon, round.ResumeGuests, round.DiscardImage)
+}
+
 func TestStay_EndsBeforeTheNextRound(t *testing.T) {
 	f := newFinalRound(t)
 	f.commit()
@@ -128,6 +155,9 @@ func TestGiveUpGuests_ResumesThemNeverAgain(t *testing.T) {
 	}
 	f.StepFailed(finalEpoch, round.StepAbort, "the cluster ends")
 	f.Wake(finalEpoch, finalToken)
+	if f.RunOn(finalEpoch, finalToken); f.HasResumed(finalEpoch) {
+		t.Error("guests that are being ended would make the other members resume theirs")
+	}
 	for range 5 {
 		f.Tick()
 	}

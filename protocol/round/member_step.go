@@ -207,7 +207,7 @@ func (m *Member) begin(r Request, phase MemberPhase) {
 	m.phase, m.outcome, m.reason = phase, OutcomeNone, ""
 	m.members, m.options = nil, Options{}
 	m.saved, m.abortAsked, m.resumeAgain, m.ticks = false, false, false, 0
-	m.payload = nil
+	m.payload, m.givenUp = nil, false
 	clear(m.markers)
 	clear(m.asked)
 	m.unsaved = true

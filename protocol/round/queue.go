@@ -44,6 +44,17 @@ func (q *Queue) Next() (Action, bool) {
 	return q.current.Action, true
 }
 
+// Overtake takes out a ResumeGuests that waits only for StartPersist, which may take minutes. The worker carries it out
+// beside that action, and calls Done for the latter when both have ended.
+func (q *Queue) Overtake() (Action, bool) {
+	if q.current.Kind != StartPersist || len(q.waiting) == 0 || q.waiting[0].Kind != ResumeGuests {
+		return Action{}, false
+	}
+	a := q.waiting[0].Action
+	q.waiting = q.waiting[1:]
+	return a, true
+}
+
 // Done ends the action in progress. If it has failed, Done drops the later actions of the same
 // Ready, except after ResumeGuests: the actions that follow it free the memory of the round.
 func (q *Queue) Done(failed bool) {

@@ -35,11 +35,12 @@ const (
 	abort      call = "FinishRound(aborted)"
 	prolong    call = "StayRound"
 	resume     call = "StayRound(resume)"
+	runOn      call = "StayRound(run_on)"
 )
 
 var (
 	callsForGuests = []call{stepClocks, release, prepare, cut, persist, commit, abort} // they need existing guests
-	fencedCalls    = append([]call{create, destroy, prolong, resume}, callsForGuests...)
+	fencedCalls    = append([]call{create, destroy, prolong, resume, runOn}, callsForGuests...)
 )
 
 // rig calls a node over gRPC as one coordinator does in one epoch. A changed copy of a rig sends other
@@ -137,8 +138,8 @@ func (r rig) send(c call) (any, error) {
 		return r.client.CutRound(ctx, &api.CutRoundRequest{Round: round})
 	case persist:
 		return last(r.client.PersistRound(ctx, &api.PersistRoundRequest{Round: round}))
-	case prolong, resume:
-		return r.client.StayRound(ctx, &api.StayRoundRequest{Round: round, Resume: c == resume})
+	case prolong, resume, runOn:
+		return r.client.StayRound(ctx, &api.StayRoundRequest{Round: round, Resume: c == resume, RunOn: c == runOn})
 	default:
 		return r.client.FinishRound(ctx, &api.FinishRoundRequest{Round: round, Committed: c == commit})
 	}

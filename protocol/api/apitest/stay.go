@@ -78,6 +78,29 @@ func stayAndResume(r rig) {
 	r.in(r.epoch-1).wantFate(prolong, mayHaveRun)
 }
 
+func stayAndRunOn(r rig) {
+	r = r.final()
+	wantResumed := func(want bool) {
+		r.t.Helper()
+		answer, err := r.send(prolong)
+		if reply, _ := answer.(*api.StayRoundReply); err != nil || reply.GetResumed() != want {
+			r.t.Fatalf("epoch %d: %v, %v; want resumed: %t", r.epoch, reply, err, want)
+		}
+	}
+	r.must(prepare, runOn)
+	wantResumed(false)
+	r.must(cut)
+	wantResumed(false)
+	r.must(runOn, runOn)
+	wantResumed(true)
+	r.must(persist, commit)
+	r.wantRunning()
+	r.wantFate(prolong, mayHaveRun)
+	r.epoch++
+	r.must(prepare, cut, persist, commit, destroy)
+	wantResumed(false)
+}
+
 func endWithoutStay(r rig) {
 	r.must(prepare, cut, persist, commit)
 	r.wantFate(prolong, mayHaveRun)

@@ -47,6 +47,7 @@ func Run(t *testing.T, newNode func(*testing.T) Node) {
 		{"DestroyEndsGuestsAndRound", destroyInRound},
 		{"FinalRoundKeepsGuestsUntilTheyEnd", stayUntilEnd},
 		{"ResumedGuestsAreNotFinal", stayAndResume},
+		{"GuestsRunOnWithoutCostingTheRound", stayAndRunOn},
 		{"OnlyAStoredFinalRoundEndsGuestsUnrun", endWithoutStay},
 		{"SuccessorCanOnlyResume", stayUnderSuccessor},
 	} {

@@ -86,7 +86,7 @@ type Stats struct {
 	FramesRecorded, JournalBreaks, BarrierCuts, CommitsFollowed int
 	ColouredCuts, EarlyFrames, PatienceEnds, Orphans            int
 	AbortsStored, SettledCommits, SettledAborts, Partitions     int
-	Stays, Prolonged, Woken, CommittedStays                     int
+	Stays, Prolonged, Woken, RanOn, CommittedStays              int
 }
 
 // Add adds o to s.
@@ -117,6 +117,7 @@ func (s *Stats) Add(o Stats) {
 	s.Stays += o.Stays
 	s.Prolonged += o.Prolonged
 	s.Woken += o.Woken
+	s.RanOn += o.RanOn
 	s.CommittedStays += o.CommittedStays
 }
 

@@ -15,10 +15,13 @@ func (c *coordinator) prolong(e round.Epoch, token round.Token, members []round.
 			return
 		}
 		goesOn, wakes := w.rng.IntN(15) > 0, w.rng.IntN(2) == 0
+		runsOn := goesOn && w.rng.IntN(10) == 0 // a node may be silent at any time
 		for _, id := range members {
 			n := w.nodes[id]
 			for range w.copies() {
-				if goesOn || wakes {
+				if runsOn {
+					w.after(w.delay(), func() { n.serveRunOn(e, token) })
+				} else if goesOn || wakes {
 					w.after(w.delay(), func() { n.serveStay(e, token, goesOn) })
 				}
 			}
@@ -42,6 +45,35 @@ func (n *node) serveStay(e round.Epoch, token round.Token, prolongs bool) {
 		} else if n.member.Prolong(e, token) {
 			n.w.stats.Prolonged++
 			n.gatedAt = n.w.now
+		}
+	})
+}
+
+// serveRunOn checks that the call costs no image.
+func (n *node) serveRunOn(e round.Epoch, token round.Token) {
+	if n.isCutOff() {
+		return
+	}
+	n.input(func() {
+		before := n.member.Phase()
+		if n.member.RunOn(e, token); n.member.Phase() != before {
+			n.w.fail(fmt.Errorf("I19: %s leaves phase %s to let its guest run on", n.name, before))
+		}
+	})
+}
+
+// overtake resumes the guest while its image is being stored.
+func (n *node) overtake() {
+	a, ok := n.worker.queue.Overtake()
+	if !ok {
+		return
+	}
+	n.w.stats.RanOn++
+	answer, _ := n.carryOut(a)
+	gen := n.gen
+	n.w.after(n.w.some(8), func() {
+		if gen == n.gen {
+			n.input(answer)
 		}
 	})
 }

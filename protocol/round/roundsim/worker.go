@@ -9,10 +9,12 @@ import (
 
 // work begins the next action unless one is in progress.
 func (n *node) work() {
+	n.overtake()
 	a, ok := n.worker.queue.Next()
 	if !ok {
 		return
 	}
+	n.overtake()
 	if a.Kind == round.GateAndDrain || a.Kind == round.CutGuests {
 		n.guest.gated = true
 		n.w.check.Gated(a.Round.Epoch, n.w.now)
