@@ -230,6 +230,7 @@ func (d *Driver) Run(ctx, asked context.Context, job Job) error {
 	if job.Stay != nil {
 		job.Options.Stay = stayLease
 		job.Stay.begin(ctx, job)
+		defer job.Stay.end(ctx)
 	}
 	lead, err := round.NewLead(round.LeadConfig{
 		Round: job.Round, Token: round.Token(job.Fence.GetToken()), Members: names(job.Members),

@@ -28,14 +28,20 @@ const (
 // Stay keeps the guests of a final round paused, also beyond the round, and finds out whether they have run. As soon
 // as some have, it lets all run. Its methods are about the latest round that had it in its Job.
 //
-// Concurrency: one goroutine at a time.
+// Concurrency: one goroutine at a time, but others may call Resume.
 type Stay struct {
-	d        *Driver
+	d *Driver
+
+	mu       sync.Mutex // held by begin, end and Resume; Paused and Ended only read what begin has set
 	round    *api.Round // nil before the first round
 	members  []deploy.Node
 	stop     context.CancelFunc // ends the renewals
 	renewals sync.WaitGroup
+	runOn    context.CancelCauseFunc // lets the guests run beside the round; nil unless one is being driven
+	resumed  bool                    // Resume has been called
 }
+
+var errResumed = errors.New("they may not stay paused any longer")
 
 // NewStay returns a Stay for rounds that have not begun. The caller must call Resume in the end.
 func (d *Driver) NewStay() *Stay { return &Stay{d: d, stop: func() {}} }
@@ -49,10 +55,15 @@ func (d *Driver) StayOf(job Job) *Stay {
 
 // begin renews the lease of each member on its own, so that one that is silent does not delay the others.
 func (s *Stay) begin(ctx context.Context, job Job) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.endRenewals()
 	s.round, s.members = wireOf(job), job.Members
 	ctx, s.stop = context.WithCancel(ctx)
 	holds, broken := context.WithCancelCause(ctx) // ends with ctx at the latest
+	if s.runOn = broken; s.resumed {
+		broken(errResumed)
+	}
 	for _, node := range s.members {
 		s.renewals.Go(func() {
 			broken(renew(holds, node.Name, func() (*api.StayRoundReply, error) {
@@ -60,6 +71,15 @@ func (s *Stay) begin(ctx context.Context, job Job) {
 			}))
 			s.letRun(ctx, node, context.Cause(holds))
 		})
+	}
+}
+
+// end notes that the round is over.
+func (s *Stay) end(ctx context.Context) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.runOn = nil; s.resumed {
+		s.wake(ctx)
 	}
 }
 
@@ -156,7 +176,23 @@ func (s *Stay) Ended(ctx context.Context) error {
 }
 
 // Resume lets the guests run, unless they have been ended. A node that it cannot reach does that when its lease ends.
+//
+// It may be repeated. During a round it returns at once, and the round goes on; an agent that is too old for that
+// resumes its guests when the round is over. Later rounds do not keep the guests paused either.
 func (s *Stay) Resume(ctx context.Context) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.resumed = true; s.runOn != nil {
+		s.runOn(errResumed)
+		return
+	}
+	s.wake(ctx)
+}
+
+// wake resumes the guests of a round that is over.
+//
+// Preconditions: mu is held.
+func (s *Stay) wake(ctx context.Context) {
 	if s.endRenewals(); s.round == nil {
 		return
 	}
