@@ -9,7 +9,6 @@ import (
 )
 
 func TestThenStop_ResumesAllGuestsOnceSomeRun(t *testing.T) {
-	t.Parallel()
 	l := newRig(t, "n1", "n2")
 	c := l.ready(0)
 	c.running("web", "a", "b")
