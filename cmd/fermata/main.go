@@ -6,8 +6,10 @@ import (
 	"os"
 
 	"fermata/cmd/internal/app"
+	"fermata/internal/counters"
 )
 
 func main() {
+	counters.Keep()
 	os.Exit(app.Main(run, os.Args[1:], os.Stdout, os.Stderr))
 }

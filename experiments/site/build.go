@@ -76,7 +76,7 @@ func (s *site) build(ctx context.Context) error {
 	all.Go(func() error {
 		// QEMU 7.2 emulates SVM, too, but the machines' kernel has crashed under it.
 		script := "make qemu-newer\n" + clockScript + media
-		return s.onHost(building, script, s.dir, fmt.Sprint(s.short || s.reboot))
+		return s.onHost(building, script, s.dir, fmt.Sprint(s.short || s.reboot), s.with)
 	})
 	if err := all.Wait(); err != nil {
 		return err

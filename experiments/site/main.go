@@ -6,7 +6,8 @@
 // times under two layers of emulation mean nothing. The machines' clocks run at a third of real time, see
 // scripts/slowclock.c.
 //
-//	go run ./experiments/site [-kernels 6.1,6.12] [-short] [-reboot] [-huge] [-rootless] [-walk STEPS] [-o json]
+//	go run ./experiments/site [-kernels 6.1,6.12] [-short] [-reboot] [-huge] [-rootless] [-o json]
+//	go run ./experiments/site -walk STEPS [-seed 4] [-with busy,two-vcpus,huge-pages]
 //
 // Run it as root, at the top of the source tree. It keeps the machines' root file system in build/site.
 package main
@@ -36,6 +37,7 @@ type options struct {
 	rootless bool
 	walk     int // steps of the random walk; 0: the usual run
 	seed     uint64
+	with     string // the settings that it forces
 }
 
 func main() { os.Exit(result.Main("site", run)) }
@@ -52,6 +54,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	flags.BoolVar(&o.rootless, "rootless", false, "only run a job of a user who has nothing but the bundle")
 	flags.IntVar(&o.walk, "walk", 0, "only take so many `steps` of experiments/walk under KVM, on the first kernel")
 	flags.Uint64Var(&o.seed, "seed", 4, "the seed of that walk")
+	flags.StringVar(&o.with, "with", "", "the `settings` that it forces, such as "+hardest)
 	asJSON, err := result.ParseFlags(flags, args, func() error {
 		o.kernels = strings.Split(*list, ",")
 		unknown := func(k string) bool { return !slices.Contains(kernels, k) }
@@ -63,6 +66,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		}
 		if o.rootless && (o.reboot || o.huge || o.walk != 0) {
 			return errors.New("-rootless excludes -reboot, -huge and -walk")
+		}
+		if o.with != "" && (o.walk == 0 || strings.Trim(o.with, "abcdefghijklmnopqrstuvwxyz-,") != "") {
+			return fmt.Errorf("-with %s: it needs -walk, and wants names with commas", o.with)
 		}
 		if o.walk < 0 {
 			return fmt.Errorf("-walk %d: must not be negative", o.walk)

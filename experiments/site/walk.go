@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,14 +14,18 @@ var walkSteps = []step{
 	{"walking under KVM", false, (*site).takeWalk},
 }
 
-// walkMediaScript is mediaScript for these steps.
+// hardest are the settings under which KVM has the most occasions to write behind the protection of memory.
+const hardest = "busy,two-vcpus,huge-pages"
+
+// walkMediaScript is mediaScript for these steps. Its third argument is the value of -with, which the walk checks.
 const walkMediaScript = `export CGO_ENABLED=0
 go build -trimpath -tags failpoints -o "$1/media/" ./experiments/walk
-"$1/media/walk" -bundle "$1/media"
+"$1/media/walk" -bundle "$1/media" -with="$3"
 mke2fs -q -t ext4 -d "$1/media" "$1/media.raw" 512M
 rm -r "$1/media"`
 
-const walkCommand = "cd /media/site; ./walk -v -fermata fermata -guest guest -accel kvm -slow 4 -seed %d -steps %d 2>&1"
+const walkCommand = "cd /media/site; ./walk -v -fermata fermata -guest guest -accel kvm -slow 4 " +
+	"-seed %d -steps %d -with=%s 2>&1"
 
 // takeWalk passes the walk's output on as it comes, because it takes long.
 func (s *site) takeWalk(ctx context.Context) error {
@@ -35,7 +40,7 @@ func (s *site) takeWalk(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := session.Start(fmt.Sprintf(walkCommand, s.seed, s.walk)); err != nil {
+	if err := session.Start(fmt.Sprintf(walkCommand, s.seed, s.walk, s.with)); err != nil {
 		return err
 	}
 	lines := bufio.NewScanner(out)
@@ -45,6 +50,7 @@ func (s *site) takeWalk(ctx context.Context) error {
 	if err := errors.Join(lines.Err(), session.Wait()); err != nil {
 		return err
 	}
-	s.show("the walk of seed %d passes %d steps under KVM on Linux %s", s.seed, s.walk, s.head.version)
+	s.show("the walk of seed %d with %s passes %d steps under KVM on Linux %s",
+		s.seed, cmp.Or(s.with, "its own settings"), s.walk, s.head.version)
 	return nil
 }

@@ -5,6 +5,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,6 +22,7 @@ import (
 	"fermata/experiments/internal/containers"
 	"fermata/experiments/labrun"
 	"fermata/experiments/result"
+	"fermata/experiments/walk/internal/cover"
 	"fermata/experiments/walk/internal/guest"
 	"fermata/experiments/walk/internal/image"
 	"fermata/experiments/walk/internal/plan"
@@ -36,6 +38,7 @@ type options struct {
 	limit              time.Duration
 	keepGoing, verbose bool
 	bundle             string
+	cover              string   // the directory with the sum of the coverage; empty: it is not measured
 	with               []string // the traits that each seed has
 	repeat             string   // the flags that a repetition of one seed needs
 }
@@ -63,6 +66,7 @@ func parse(args []string, stderr io.Writer) (o options, asJSON bool, err error) 
 	flags.StringVar(&o.Kernel, "guest", "", "the guest's `kernel` from -bundle, without containers; default: compile it")
 	flags.StringVar(&o.GuestDir, "guest-dir", "build/guest", "`directory` with the kernel for containers")
 	flags.StringVar(&o.bundle, "bundle", "", "only write fermata and guest to this `directory`, for another machine")
+	flags.StringVar(&o.cover, "cover", "", "add the code reached to the sum in this `directory`; -seeds 0 only prints it")
 	flags.StringVar(&o.Accel, "accel", "tcg", "tcg or kvm")
 	flags.IntVar(&o.Slow, "slow", 1, "multiply leases and time limits by this `factor`, for a slow or busy machine")
 	flags.BoolVar(&o.Ceph, "ceph", false, "keep the repository on a private CephFS, and add its faults to the steps")
@@ -94,8 +98,11 @@ func optionalSteps() []string {
 }
 
 func (o options) check() (err error) {
-	if min(o.seeds, o.Steps, o.parallel, o.Slow) < 1 || o.limit < 0 {
+	if min(o.Steps, o.parallel, o.Slow) < 1 || o.limit < 0 || o.seeds < 0 || o.seeds == 0 && o.cover == "" {
 		err = errors.New("-seeds, -steps, -parallel, -slow and -for must be positive")
+	}
+	if o.cover != "" && o.Fermata+o.bundle != "" {
+		err = errors.Join(err, errors.New("-cover builds a binary of its own, so it excludes -fermata and -bundle"))
 	}
 	if o.Accel != "tcg" && o.Accel != "kvm" {
 		err = errors.Join(err, fmt.Errorf("-accel %s: want tcg or kvm", o.Accel))
@@ -134,31 +141,61 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if o.bundle != "" {
 		return o.build(ctx, o.bundle)
 	}
-	needs := []string{result.QEMU, "ip", "nsenter", "mount"}
-	if o.Ceph {
-		needs = append(needs, cephfs.Programs()...)
-	}
-	if err := result.Need(needs); err != nil {
-		return err
-	}
-	programs, err := os.MkdirTemp("", "fermata-walk-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(programs)
-	if err := o.build(ctx, programs); err != nil {
-		return err
-	}
-	r, err := walkSeeds(ctx, o, stderr)
-	if asJSON {
-		err = errors.Join(err, json.NewEncoder(stdout).Encode(r))
+	var r report
+	if o.cover != "" {
+		r, err = walkCovered(ctx, o, stderr)
 	} else {
+		r, err = buildAndWalk(ctx, o, stderr)
+	}
+	switch {
+	case err != nil && r.Seeds == 0:
+	case asJSON:
+		err = errors.Join(err, json.NewEncoder(stdout).Encode(r))
+	default:
 		r.print(stdout)
 	}
 	if len(r.Failures) > 0 {
 		err = errors.Join(err, fmt.Errorf("%d of %d seeds have failed", len(r.Failures), r.Seeds))
 	}
 	return err
+}
+
+func buildAndWalk(ctx context.Context, o options, progress io.Writer) (report, error) {
+	needs := []string{result.QEMU, "ip", "nsenter", "mount"}
+	if o.Ceph {
+		needs = append(needs, cephfs.Programs()...)
+	}
+	if err := result.Need(needs); err != nil {
+		return report{}, err
+	}
+	programs, err := os.MkdirTemp("", "fermata-walk-")
+	if err != nil {
+		return report{}, err
+	}
+	defer os.RemoveAll(programs)
+	if err := o.build(ctx, programs); err != nil {
+		return report{}, err
+	}
+	return walkSeeds(ctx, o, progress)
+}
+
+// walkCovered is buildAndWalk with a binary that counts. A run that fails or is interrupted counts, too.
+func walkCovered(ctx context.Context, o options, progress io.Writer) (r report, err error) {
+	if r = newReport(); o.seeds > 0 {
+		if err := os.MkdirAll(o.cover, 0o755); err != nil {
+			return r, err
+		}
+		measured, failure := cover.Begin(ctx)
+		if failure != nil {
+			return r, failure
+		}
+		o.Counters = measured.Counters
+		r, err = buildAndWalk(ctx, o, progress)
+		err = errors.Join(err, measured.End(context.WithoutCancel(ctx), o.cover))
+	}
+	var unread error
+	r.Coverage, unread = cover.Read(o.cover)
+	return r, cmp.Or(err, unread)
 }
 
 func (o options) hasContainers() bool {
@@ -191,7 +228,11 @@ func (o *options) build(ctx context.Context, dir string) (err error) {
 	}
 	if o.Fermata == "" && err == nil {
 		o.Fermata = filepath.Join(dir, "fermata")
-		if err = labrun.Build(ctx, o.Fermata, "failpoints"); err == nil && o.hasContainers() {
+		flags := []string{"-tags", "failpoints"}
+		if o.cover != "" {
+			flags = cover.BuildFlags("failpoints")
+		}
+		if err = labrun.BuildWith(ctx, o.Fermata, flags...); err == nil && o.hasContainers() {
 			_, err = containers.Provide(ctx, o.Fermata, o.GuestDir) // each rig has its own copy of the kernel
 		}
 	}

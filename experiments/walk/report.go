@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"fermata/experiments/walk/internal/cover"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/walker"
 )
@@ -17,7 +18,11 @@ type report struct {
 	Seeds    int       `json:"seeds"`
 	Seconds  float64   `json:"duration_s"`
 	Failures []failure `json:"failures"`
+
+	Coverage *cover.Report `json:"coverage,omitempty"`
 }
+
+func newReport() report { return report{Tally: walker.NewTally(), Failures: []failure{}} }
 
 // failure is the finding that has ended a seed.
 type failure struct {
@@ -30,6 +35,12 @@ type failure struct {
 }
 
 func (r report) print(w io.Writer) {
+	if r.Coverage != nil {
+		if r.Coverage.Print(w); r.Seeds == 0 {
+			return
+		}
+		fmt.Fprintln(w)
+	}
 	r.printSteps(w)
 	for _, topic := range slices.Sorted(maps.Keys(r.Seen)) {
 		fmt.Fprintf(w, "%s:", topic)

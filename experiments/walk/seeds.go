@@ -44,7 +44,7 @@ func walkSeeds(ctx context.Context, o options, progress io.Writer) (report, erro
 		progress = io.Discard
 	}
 	var mu sync.Mutex // guards r
-	r := report{Tally: walker.NewTally(), Failures: []failure{}}
+	r := newReport()
 	all, ctx := errgroup.WithContext(ctx)
 	all.SetLimit(o.parallel)
 	for i := range o.seeds {
@@ -117,6 +117,9 @@ func walkIn(ctx context.Context, cfg walker.Config, progress io.Writer) (out out
 	cmd, err := rig.Isolated(ctx)
 	if err != nil {
 		return out, err
+	}
+	if cfg.Counters != "" {
+		cmd.Env = append(cmd.Env, "GOCOVERDIR="+cfg.Counters)
 	}
 	cmd.Stdin, cmd.Stderr = bytes.NewReader(request), io.MultiWriter(log, progress)
 	reply, err := cmd.Output()

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/internal/counters"
 	"fermata/nodeagent/fabric"
 	"fermata/vmm/descriptor"
 	"fermata/vmm/qmp"
@@ -188,6 +189,7 @@ func execute(command []string, st *state) error {
 	if err := writeState(f, st); err != nil {
 		return fmt.Errorf("write the state: %w", err)
 	}
+	counters.Save()
 	err = syscall.Exec(command[0], command, append(os.Environ(), stateEnv+"="+strconv.Itoa(fd)))
 	return fmt.Errorf("execute %s: %w", command[0], err)
 }

@@ -100,7 +100,7 @@ func (r *Rig) asJobUser(ctx context.Context, dir string, variables, args []strin
 	cmd := r.Nodes[0].command(ctx, slices.Concat([]string{
 		"setpriv", fmt.Sprint("--reuid=", JobUser), fmt.Sprint("--regid=", JobUser), "--clear-groups",
 		"env", "--ignore-environment", "--chdir", dir, "PATH=/usr/bin:/bin", "HOME=" + dir, "TMPDIR=" + r.JobTemp(),
-		"FERMATA_CONTAINER_KERNEL=" + r.Path("site", "vmlinuz"),
+		"FERMATA_CONTAINER_KERNEL=" + r.Path("site", "vmlinuz"), "GOCOVERDIR=" + os.Getenv("GOCOVERDIR"),
 	}, variables, []string{r.Path("site", "fermata")}, args)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	return cmd

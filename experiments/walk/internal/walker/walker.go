@@ -27,6 +27,7 @@ type Config struct {
 	Program         string // of the container; only seeds with one need it, and GuestDir
 	GuestDir        string // of "make guests"
 	Dir             string // for the logs
+	Counters        string // the GOCOVERDIR of a binary that counts; optional
 	Accel           string
 	Slow            int  // factor for the lease and all time limits
 	Ceph            bool // the repository is on CephFS
