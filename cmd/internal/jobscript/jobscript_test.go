@@ -115,6 +115,8 @@ type rig struct {
 
 func newRig(t *testing.T, script string) *rig {
 	r := &rig{t: t, guests: &homes{dir: t.TempDir()}}
+	all := filepath.Dir(r.guests.dir) // has each TempDir of t, so also guests that replace these
+	t.Cleanup(func() { shelltest.PowerOff(t, all) })
 	r.Job = Job{
 		Command: []string{"./solve it=1.sh"}, HostDir: t.TempDir(), WorkDir: "my job",
 		Guests: []Guest{{Name: "g1", VCPUs: 2}, {Name: "g2", VCPUs: 1}}, Poll: time.Millisecond,

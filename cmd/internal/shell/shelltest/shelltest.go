@@ -5,11 +5,17 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"os"
 	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"fermata/protocol/mustrun"
+	"fermata/protocol/wait/waittest"
 )
 
 // Coreutils is the PATH of a guest with the usual programs of a distribution.
@@ -45,4 +51,22 @@ func (g Guest) Run(ctx context.Context, line string, stdin io.Reader, stdout, st
 		return 0, cmp.Or(ctx.Err(), err)
 	}
 	return cmd.ProcessState.ExitCode(), nil
+}
+
+// PowerOff kills what still runs in the guests whose homes are below dir. A script that has left its login's session
+// would otherwise outlive the test.
+func PowerOff(t testing.TB, dir string) {
+	t.Helper()
+	waittest.Until(t, time.Minute, "the end of the guests' processes", func() bool {
+		all, _ := filepath.Glob("/proc/[0-9]*/environ") // the pattern is valid
+		none := true
+		for _, path := range all {
+			variables, _ := os.ReadFile(path) // the process may have ended
+			if pid, err := strconv.Atoi(filepath.Base(filepath.Dir(path))); err == nil &&
+				strings.Contains("\x00"+string(variables), "\x00HOME="+dir+"/") {
+				_, none = syscall.Kill(pid, syscall.SIGKILL), false
+			}
+		}
+		return none
+	})
 }
