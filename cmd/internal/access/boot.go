@@ -2,14 +2,13 @@ package access
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"fermata/cmd/internal/remote"
 	"fermata/protocol/api"
 )
 
@@ -46,7 +45,8 @@ func signsOf(ctx context.Context, op api.OperatorClient, guests []Guest) map[Gue
 	group.SetLimit(signsAtOnce)
 	for _, g := range guests {
 		group.Go(func() error {
-			if size, err := consoleSize(ctx, op, g); err == nil {
+			req := &api.ConsoleRequest{Cluster: g.Cluster, Guest: g.Name, Tail: 1}
+			if size, err := remote.ReadConsole(ctx, op, req, nil); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				all[g] = signs{size, resets[g.Name]}
@@ -56,19 +56,6 @@ func signsOf(ctx context.Context, op api.OperatorClient, guests []Guest) map[Gue
 	}
 	_ = group.Wait() // none fails
 	return all
-}
-
-func consoleSize(ctx context.Context, op api.OperatorClient, g Guest) (size uint64, _ error) {
-	stream, err := op.Console(ctx, &api.ConsoleRequest{Cluster: g.Cluster, Guest: g.Name, Tail: 1})
-	for err == nil {
-		var chunk *api.ConsoleChunk
-		chunk, err = stream.Recv()
-		size = max(size, chunk.GetOffset()) + uint64(len(chunk.GetData()))
-	}
-	if errors.Is(err, io.EOF) {
-		return size, nil
-	}
-	return 0, err
 }
 
 // watch returns for how long at its end a wait watches the guests.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fermata/cmd/internal/container/plan"
+	"fermata/cmd/internal/remote"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -76,12 +77,11 @@ func lastWords(ctx context.Context, op api.OperatorClient, cluster string, g *ap
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), budget)
 	defer cancel()
 	var console []byte
-	stream, err := op.Console(ctx, &api.ConsoleRequest{Cluster: cluster, Guest: g.GetName(), Tail: tailBytes})
-	for err == nil {
-		var chunk *api.ConsoleChunk
-		chunk, err = stream.Recv()
-		console = append(console, chunk.GetData()...)
-	}
+	req := &api.ConsoleRequest{Cluster: cluster, Guest: g.GetName(), Tail: tailBytes}
+	_, _ = remote.ReadConsole(ctx, op, req, func(data []byte, _ uint64) error { // a part is better than nothing
+		console = append(console, data...)
+		return nil
+	})
 	words := g.GetReason()
 	for line := range strings.Lines(string(console)) {
 		if said, is := strings.CutPrefix(line, plan.Prefix); is {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fermata/cmd/internal/cloudinit"
+	"fermata/cmd/internal/retryable"
 	"fermata/cmd/internal/shell"
 	"fermata/internal/sshlogin"
 	"fermata/protocol/api"
@@ -128,7 +129,7 @@ func (w Wait) forOne(ctx context.Context, op api.OperatorClient, g Guest, note f
 		switch {
 		case err == nil || ctx.Err() != nil:
 			return nil
-		case !passes(err):
+		case !retryable.Transient.Has(err) && !errors.Is(err, errNotSetUp):
 			return fmt.Errorf("guest %s: %w", g.Name, err)
 		}
 		pause := shortestPause // a guest that has not even answered has done no work for the attempt
@@ -198,16 +199,6 @@ func (b *firstBytes) Write(p []byte) (int, error) {
 	const most = 200
 	*b = append(*b, p[:min(len(p), most-len(*b))]...)
 	return len(p), nil
-}
-
-// passes reports whether a later attempt may succeed.
-func passes(err error) bool {
-	switch fault.ClassOf(err) {
-	case fault.Unavailable, fault.Unknown, fault.Aborted, fault.Deadline, fault.Busy:
-		return true
-	default:
-		return errors.Is(err, errNotSetUp)
-	}
 }
 
 // notReady returns the error for the guests that are late. It explains the first that has no login, if there is one.

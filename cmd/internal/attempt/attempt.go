@@ -15,9 +15,8 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/retryable"
 	"fermata/coordinator/status"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -143,16 +142,6 @@ type attempt struct {
 	exposed    bool      // the user has been told that the cluster is unprotected
 }
 
-// passing reports whether a call that has failed may succeed later.
-func passing(err error) bool {
-	switch fault.ClassOf(err) {
-	case fault.Invalid, fault.Denied, fault.Exists, fault.Mismatch, fault.Corrupt, fault.NotFound:
-		return false
-	default:
-		return true
-	}
-}
-
 // call makes one call on a connection of its own, so that it finds the present leader.
 func (a *attempt) call(ctx context.Context, do func(Conn) error) error {
 	conn, err := a.Dial(ctx)
@@ -163,15 +152,11 @@ func (a *attempt) call(ctx context.Context, do func(Conn) error) error {
 	return do(conn)
 }
 
-// stream makes a call that reports progress, and returns its result.
-func (a *attempt) stream(ctx context.Context, open func(Conn) (grpc.ServerStreamingClient[api.Event], error)) (result *api.Event, err error) {
-	err = a.call(ctx, func(conn Conn) error {
-		events, err := open(conn)
-		if err != nil {
-			return err
-		}
+// await awaits an operation on a connection of its own, and tells the user of its progress.
+func (a *attempt) await(ctx context.Context, on func(Conn) remote.Operation) (result *api.Event, err error) {
+	err = a.call(ctx, func(conn Conn) (err error) {
 		said := time.Now()
-		result, err = remote.Result(events, func(e *api.Event) {
+		result, err = on(conn).Await(ctx, func(e *api.Event) {
 			if e.GetStep() == api.StepJob {
 				a.Notice("%s", e.GetText())
 			}
@@ -203,7 +188,7 @@ func (a *attempt) begin(ctx context.Context) (up bool, err error) {
 			}
 		case err := <-ended:
 			// A job whose guests do not fit its nodes would never run.
-			if err == nil || !passing(err) || errors.Is(err, errNoRoom) {
+			if !retryable.JobCall.Has(err) || errors.Is(err, errNoRoom) {
 				return err == nil, err
 			}
 			a.Notice("giving up after %s: %v", a.Patience, err)
@@ -221,8 +206,8 @@ func (a *attempt) bringUp(ctx context.Context) error {
 	asked, said := time.Now(), ""
 	var result *api.Event
 	err := wait.Until(ctx, a.Poll, func() (_ bool, err error) {
-		result, err = a.stream(ctx, func(c Conn) (grpc.ServerStreamingClient[api.Event], error) { return c.BeginAttempt(ctx, a.Request) })
-		if err == nil || !passing(err) || ctx.Err() != nil {
+		result, err = a.await(ctx, func(c Conn) remote.Operation { return remote.Request(c.BeginAttempt, a.Request) })
+		if !retryable.JobCall.Has(err) || ctx.Err() != nil {
 			return true, err
 		}
 		a.cramped = fault.ClassOf(err) == fault.Busy && strings.Contains(err.Error(), tooSmall)
@@ -260,13 +245,13 @@ func (a *attempt) bringUp(ctx context.Context) error {
 	return a.began(!booted)
 }
 
-// began returns an error that does not pass, because another attempt would fare no better.
+// began returns an error that is not retryable, because another attempt would fare no better.
 func (a *attempt) began(restarted bool) error {
 	if a.Began == nil {
 		return nil
 	}
 	err := a.Began(restarted)
-	if err != nil && passing(err) {
+	if retryable.JobCall.Has(err) {
 		return fault.New(fault.Invalid, "%v", err)
 	}
 	return err
@@ -440,11 +425,11 @@ func (a *attempt) save(ctx context.Context, why Warning) {
 	var last error
 	err := wait.Until(ctx, a.Poll, func() (bool, error) {
 		var err error
-		result, err = a.stream(ctx, func(c Conn) (grpc.ServerStreamingClient[api.Event], error) { return c.TakeCheckpoint(ctx, req) })
+		result, err = a.await(ctx, func(c Conn) remote.Operation { return remote.Request(c.TakeCheckpoint, req) })
 		if tries--; err == nil || ctx.Err() == nil {
 			last = err
 		}
-		return err == nil || !passing(err) || tries <= 0 && time.Now().After(until), nil
+		return !retryable.JobCall.Has(err) || tries <= 0 && time.Now().After(until), nil
 	})
 	if result.GetCheckpoint() == nil {
 		a.Notice("the last checkpoint has failed: %v", cmp.Or(last, err, ctx.Err()))
@@ -506,7 +491,7 @@ func (a *attempt) leave(ctx context.Context, finished bool) {
 			}
 			return err
 		})
-		return last == nil || !passing(last) || !finished, nil
+		return !retryable.JobCall.Has(last) || !finished, nil
 	})
 	if err = cmp.Or(last, err); err != nil && a.cluster != "" {
 		a.Notice("cannot stop the guests, so they end with the job: %v", err)

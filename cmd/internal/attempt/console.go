@@ -6,11 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
 
+	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/retryable"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -93,27 +94,18 @@ func (c *console) finish(ctx context.Context, conn Conn) error {
 // cutShort reports whether a console could not be read to its end. Other errors say that the node has no console of
 // that guest, for example because it was off already when the attempt began.
 func cutShort(err error) bool {
-	if fault.ClassOf(err) == fault.Internal { // errors of the node's file system arrive only as text
-		return !strings.Contains(err.Error(), syscall.ENOENT.Error())
-	}
-	passes := []fault.Class{fault.Unavailable, fault.Unknown, fault.Deadline, fault.Aborted, fault.Stale, fault.Denied}
-	return err != nil && slices.Contains(passes, fault.ClassOf(err))
+	// Errors of the node's file system arrive only as text.
+	absent := fault.ClassOf(err) == fault.Internal && strings.Contains(err.Error(), syscall.ENOENT.Error())
+	return retryable.JobConsole.Has(err) && !absent
 }
 
 // copy copies the console from offset on, until it ends.
-func (c *console) copy(ctx context.Context, conn Conn, follow bool) error {
+func (c *console) copy(ctx context.Context, conn Conn, follow bool) (err error) {
 	req := &api.ConsoleRequest{Cluster: c.cluster, Guest: c.guest, Offset: c.offset, Follow: follow}
-	stream, err := conn.Console(ctx, req)
-	for err == nil {
-		var chunk *api.ConsoleChunk
-		if chunk, err = stream.Recv(); len(chunk.GetData()) > 0 {
-			c.offset = chunk.GetOffset() + uint64(len(chunk.GetData()))
-			c.add(chunk.GetData())
-		}
-	}
-	if errors.Is(err, io.EOF) {
+	c.offset, err = remote.ReadConsole(ctx, conn, req, func(data []byte, _ uint64) error {
+		c.add(data)
 		return nil
-	}
+	})
 	return err
 }
 

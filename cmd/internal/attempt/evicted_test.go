@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/attempt"
-	"fermata/cmd/internal/remote"
 	"fermata/protocol/api"
+	"fermata/protocol/client"
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
 	"fermata/protocol/wait"
@@ -26,7 +26,7 @@ func (s *site) leave(n *node) string {
 	req := &api.LeaveRequest{Node: n.id.Peer().Name, WithinMs: uint64(patience.Milliseconds())}
 	events, err := api.NewRegistryClient(conn).Leave(s.t.Context(), req)
 	must(s.t, err)
-	result, err := remote.Result(events, func(*api.Event) {})
+	result, err := client.Result(events, nil)
 	must(s.t, err)
 	all := result.GetDrain().GetClusters()
 	if len(all) != 1 || !all[0].GetFinal() || all[0].GetProblem() != "" {

@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/attempt"
-	"fermata/cmd/internal/remote"
 	"fermata/coordinator"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
+	"fermata/protocol/client"
 	"fermata/protocol/fault"
 )
 
@@ -201,7 +201,7 @@ func TestRun_ContinuesFromTheCheckpointOfARollback(t *testing.T) {
 		must(t, err)
 		events, err := c.Restart(ctx, &api.RestartRequest{Cluster: cluster, Rollback: true, From: list.Checkpoints[0].Id})
 		must(t, err)
-		_, err = remote.Result(events, func(*api.Event) {})
+		_, err = client.Result(events, nil)
 		return err
 	}))
 	for _, n := range s.nodes[1:] { // neither of these attempts takes a checkpoint

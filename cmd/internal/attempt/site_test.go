@@ -26,6 +26,7 @@ import (
 	"fermata/imageio/repository"
 	"fermata/internal/machinetest"
 	"fermata/protocol/api"
+	"fermata/protocol/client"
 	"fermata/protocol/identity"
 	"fermata/protocol/wait/waittest"
 )
@@ -307,7 +308,7 @@ func (j *job) checkpoint() error {
 	return j.call(func(ctx context.Context, c api.OperatorClient) error {
 		events, err := c.TakeCheckpoint(ctx, &api.CheckpointRequest{Cluster: cluster})
 		if err == nil {
-			_, err = remote.Result(events, func(*api.Event) {})
+			_, err = client.Result(events, nil)
 		}
 		return err
 	})

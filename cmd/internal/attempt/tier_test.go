@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"fermata/cmd/internal/attempt"
-	"fermata/cmd/internal/remote"
 	"fermata/coordinator"
 	jobs "fermata/coordinator/job"
 	"fermata/coordinator/store"
 	"fermata/coordinator/tiers"
 	"fermata/protocol/api"
+	"fermata/protocol/client"
 	"fermata/protocol/fault"
 	"fermata/protocol/tier"
 )
@@ -67,7 +67,7 @@ func (j *job) transient() (taken *api.Checkpoint, err error) {
 		if err != nil {
 			return err
 		}
-		result, err := remote.Result(events, func(*api.Event) {})
+		result, err := client.Result(events, nil)
 		taken = result.GetCheckpoint()
 		return err
 	})

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"fermata/cmd/internal/retryable"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
@@ -96,7 +97,7 @@ func (w *watcher) run(ctx context.Context) {
 		}
 		switch {
 		case ctx.Err() != nil:
-		case !passing(err) && !unreadable(err):
+		case err != nil && !retryable.JobWatch.Has(err):
 			w.end(ending{err: err})
 		case failed == nil:
 			w.Notice("cannot look at the cluster; its guests keep running: %v", err)
@@ -109,11 +110,6 @@ func (w *watcher) run(ctx context.Context) {
 			c.write(strings.TrimRight(string(c.line), "\r"))
 		}
 	}
-}
-
-// unreadable reports whether the coordinator cannot decode the cluster's record. The next leader may.
-func unreadable(err error) bool {
-	return fault.ClassOf(err) == fault.Corrupt || fault.ClassOf(err) == fault.Mismatch
 }
 
 // watchOn looks at the cluster until that fails, and calls answered after each look.

@@ -247,10 +247,10 @@ func (h *hook) followJob(ctx context.Context) error {
 		return err
 	}
 	return h.asOperator(ctx, func(conn *remote.Conn) error {
-		_, err := resultOf(conn.Restart(ctx, &api.RestartRequest{
+		_, err := remote.Request(conn.Restart, &api.RestartRequest{
 			Cluster: cluster, Nodes: nodes, DryRun: true, ReadData: true,
 			AnyCpuVendor: true, // the next attempt may insist
-		}))
+		}).Await(ctx, nil)
 		return err
 	})
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/allocation"
 	"fermata/cmd/internal/app"
@@ -111,19 +110,12 @@ func checkpointOwn(ctx context.Context, o *verb.Operator, conn *remote.Conn) err
 	if len(own.GetClusters()) == 0 {
 		return fault.New(fault.NotFound, "the job has no cluster")
 	}
-	result, err := resultOf(conn.TakeCheckpoint(ctx, &api.CheckpointRequest{Cluster: own.Clusters[0].GetName()}))
+	req := &api.CheckpointRequest{Cluster: own.Clusters[0].GetName()}
+	result, err := remote.Request(conn.TakeCheckpoint, req).Await(ctx, nil)
 	if err != nil {
 		return err
 	}
 	return o.Print(view.OfCheckpoint(result.GetCheckpoint()))
-}
-
-// resultOf returns the last event of a call.
-func resultOf(events grpc.ServerStreamingClient[api.Event], err error) (*api.Event, error) {
-	if err != nil {
-		return nil, err
-	}
-	return remote.Result(events, func(*api.Event) {})
 }
 
 // otherSystem describes a job of a batch system other than Slurm.

@@ -24,7 +24,7 @@ type logins struct {
 	bootTime time.Duration
 }
 
-// errNoCoordinator gives a failure to connect a class that passes. Whether the job may still connect at all is for
+// errNoCoordinator gives a failure to connect a retryable class. Whether the job may still connect at all is for
 // its attempt to find out.
 func errNoCoordinator(err error) error {
 	return fault.New(fault.Unavailable, "%v", err)
@@ -77,7 +77,7 @@ func (l logins) Supersede(ctx context.Context) error {
 		if err != nil || c.GetSchedule().GetLastUnixNs() == 0 && !isDue {
 			return err
 		}
-		_, err = resultOf(conn.TakeCheckpoint(ctx, &api.CheckpointRequest{Cluster: l.cluster}))
+		_, err = remote.Request(conn.TakeCheckpoint, &api.CheckpointRequest{Cluster: l.cluster}).Await(ctx, nil)
 		return err
 	})
 }

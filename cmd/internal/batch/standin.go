@@ -7,6 +7,7 @@ import (
 
 	"fermata/cmd/internal/private"
 	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/retryable"
 	"fermata/nodeagent/admission"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -35,16 +36,14 @@ func (a anchor) standIn(ctx context.Context, jobs admission.Dir, lock admission.
 		return
 	}
 	var revived *private.Site
-	begun := time.Now()
-	_ = wait.Until(ctx, 100*time.Millisecond, func() (bool, error) {
-		if err = nil; own != nil && revived == nil && !own.CoordinatorListens(ctx) {
-			revived, err = own.Revive(ctx)
+	pace := retryable.Pace{Pause: 100 * time.Millisecond, Patience: standInPatience}
+	err = retryable.JobRescue.Retry(ctx, pace, func() (err error) {
+		if own != nil && revived == nil && !own.CoordinatorListens(ctx) {
+			if revived, err = own.Revive(ctx); err != nil {
+				return err
+			}
 		}
-		if err == nil {
-			err = saveAndStop(ctx, remote.JobTarget(job))
-		}
-		class := fault.ClassOf(err)
-		return err == nil || class == fault.Denied || class == fault.Invalid || time.Since(begun) > standInPatience, nil
+		return saveAndStop(ctx, remote.JobTarget(job))
 	})
 	if revived != nil {
 		err = errors.Join(err, revived.Stop(ctx, false), revived.Leave(ctx))
@@ -67,6 +66,7 @@ func saveAndStop(ctx context.Context, target remote.Target) error {
 	if err != nil || len(own.GetClusters()) == 0 {
 		return err
 	}
-	_, err = resultOf(conn.TakeCheckpoint(ctx, &api.CheckpointRequest{Cluster: own.Clusters[0].GetName(), ThenStop: true}))
+	req := &api.CheckpointRequest{Cluster: own.Clusters[0].GetName(), ThenStop: true}
+	_, err = remote.Request(conn.TakeCheckpoint, req).Await(ctx, nil)
 	return err
 }

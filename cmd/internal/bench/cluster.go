@@ -8,15 +8,13 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/retryable"
 	"fermata/cmd/internal/teardown"
 	"fermata/coordinator/spec"
 	"fermata/internal/benchguest"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
-	"fermata/protocol/wait"
 )
 
 const (
@@ -138,7 +136,7 @@ func takeDown(ctx context.Context, op api.OperatorClient, c *api.Cluster) error 
 }
 
 func stop(ctx context.Context, op api.OperatorClient) error {
-	_, err := resultOf(op.StopCluster(ctx, &api.StopClusterRequest{Name: clusterName}))
+	_, err := remote.Request(op.StopCluster, &api.StopClusterRequest{Name: clusterName}).Await(ctx, nil)
 	return err
 }
 
@@ -157,17 +155,6 @@ func deleteCheckpoint(ctx context.Context, op api.OperatorClient, id string) err
 }
 
 // whileBusy repeats a call while other work is in its way, such as an operation that an interrupt has left running.
-func whileBusy(ctx context.Context, call func() error) (err error) {
-	_ = wait.Backoff(ctx, retryPause, 2*time.Second, func() (bool, error) { // err is the better reason
-		err = call()
-		return !slices.Contains([]fault.Class{fault.Busy, fault.Aborted}, fault.ClassOf(err)), nil
-	})
-	return err
-}
-
-func resultOf(events grpc.ServerStreamingClient[api.Event], err error) (*api.Event, error) {
-	if err != nil {
-		return nil, err
-	}
-	return remote.Result(events, func(*api.Event) {})
+func whileBusy(ctx context.Context, call func() error) error {
+	return retryable.Conflict.Retry(ctx, retryable.Pace{Pause: retryPause, LongestPause: 2 * time.Second}, call)
 }

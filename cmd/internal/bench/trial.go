@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"fermata/cmd/internal/remote"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
@@ -146,7 +147,8 @@ func (t *trial) start(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	if _, err := resultOf(t.op.StartCluster(ctx, &api.StartClusterRequest{Name: clusterName})); err != nil {
+	req := &api.StartClusterRequest{Name: clusterName}
+	if _, err := remote.Request(t.op.StartCluster, req).Await(ctx, nil); err != nil {
 		return 0, err
 	}
 	for i, n := range t.plan.nodes {
@@ -179,7 +181,7 @@ func (t *trial) start(ctx context.Context) (time.Duration, error) {
 
 func (t *trial) checkpoint(ctx context.Context, mode api.CaptureMode) (*api.Checkpoint, error) {
 	req := &api.CheckpointRequest{Cluster: clusterName, Label: mark, Mode: mode}
-	result, err := resultOf(t.op.TakeCheckpoint(ctx, req))
+	result, err := remote.Request(t.op.TakeCheckpoint, req).Await(ctx, nil)
 	if err != nil {
 		return nil, fmt.Errorf("checkpoint: %w", err)
 	}
@@ -369,7 +371,8 @@ func (t *trial) restart(ctx context.Context, from *api.Checkpoint, how api.Memor
 	if err := stop(ctx, t.op); err != nil {
 		return nil, fmt.Errorf("stop the guests: %w", err)
 	}
-	result, err := resultOf(t.op.Restart(ctx, &api.RestartRequest{Cluster: clusterName, From: from.GetId(), Memory: how}))
+	req := &api.RestartRequest{Cluster: clusterName, From: from.GetId(), Memory: how}
+	result, err := remote.Request(t.op.Restart, req).Await(ctx, nil)
 	if err != nil {
 		return nil, fmt.Errorf("restart: %w", err)
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"fermata/cmd/internal/retryable"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
@@ -26,14 +27,13 @@ type turn struct {
 }
 
 func takeTurn(ctx context.Context, op api.OperatorClient) (t *turn, err error) {
-	begun := time.Now()
-	err = wait.Until(ctx, retryPause, func() (bool, error) {
+	err = retryable.Busy.Retry(ctx, retryable.Pace{Pause: retryPause, Patience: turnPatience}, func() (err error) {
 		t, err = tryTurn(ctx, op)
-		if fault.ClassOf(err) == fault.Busy && time.Since(begun) < turnPatience {
-			return false, nil
-		}
-		return true, err
+		return err
 	})
+	if retryable.Busy.Has(err) && ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
 	return t, err
 }
 
@@ -71,8 +71,7 @@ func (t *turn) cleanUp(ctx context.Context, op api.OperatorClient) (err error) {
 	if err != nil && t.ctx.Err() != nil {
 		_ = wait.Until(ctx, time.Second, func() (bool, error) { // err is the better reason
 			if t, err = takeTurn(ctx, op); err != nil { // the coordinator may be restarting
-				class := fault.ClassOf(err)
-				return class != fault.Unavailable && class != fault.Unknown && class != fault.Stale, nil
+				return !retryable.Outage.Has(err), nil
 			}
 			defer t.end()
 			_, err = remove(ctx, op)

@@ -27,6 +27,7 @@ import (
 	"fermata/coordinator/store/memstore"
 	"fermata/imageio/repository"
 	"fermata/protocol/api"
+	"fermata/protocol/client"
 	"fermata/protocol/injection"
 	"fermata/protocol/wait/waittest"
 )
@@ -218,7 +219,7 @@ func (r *rig) trials() (all []outcome.Trial) {
 func (r *rig) result(events grpc.ServerStreamingClient[api.Event], err error) *api.Event {
 	r.t.Helper()
 	must(r.t, err)
-	last, err := remote.Result(events, func(*api.Event) {})
+	last, err := client.Result(events, nil)
 	must(r.t, err)
 	return last
 }

@@ -8,17 +8,16 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/lab/control"
 	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/retryable"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
 	"fermata/coordinator/spec"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
-	"fermata/protocol/wait"
 )
 
 func newAdoptCommand(o *operator) *cobra.Command {
@@ -54,7 +53,7 @@ the same socket for each guest, with -S -incoming defer, and run
 			}
 			do := "adopt cluster " + args[0]
 			return o.changeCluster(c.Context(), do, "the guests are released and keep running",
-				func(ctx context.Context, conn *remote.Conn) (grpc.ServerStreamingClient[api.Event], error) {
+				func(ctx context.Context, conn *remote.Conn) (remote.Events, error) {
 					if _, err := conn.CreateCluster(ctx, &api.CreateClusterRequest{SpecYaml: data}); err != nil {
 						return nil, err
 					}
@@ -62,7 +61,7 @@ the same socket for each guest, with -S -incoming defer, and run
 					if err != nil {
 						return nil, errors.Join(err, forgetCluster(ctx, conn, args[0]))
 					}
-					return &adoption{ServerStreamingClient: stream, undo: func() error { return forgetCluster(ctx, conn, args[0]) }}, nil
+					return &adoption{Events: stream, undo: func() error { return forgetCluster(ctx, conn, args[0]) }}, nil
 				})
 		},
 	}
@@ -72,13 +71,13 @@ the same socket for each guest, with -S -incoming defer, and run
 // adoption is the event stream of the call that starts an adopted cluster. If the call fails,
 // adoption deletes the cluster again.
 type adoption struct {
-	grpc.ServerStreamingClient[api.Event]
+	remote.Events
 	undo  func() error // deletes the cluster
 	whole bool         // the result has arrived
 }
 
 func (a *adoption) Recv() (*api.Event, error) {
-	event, err := a.ServerStreamingClient.Recv()
+	event, err := a.Events.Recv()
 	if err == nil {
 		a.whole = a.whole || event.GetResult() != nil
 		return event, nil
@@ -101,10 +100,9 @@ const (
 func forgetCluster(ctx context.Context, conn api.OperatorClient, name string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), forgetBudget)
 	defer cancel()
-	var err error
-	_ = wait.Until(ctx, forgetRetry, func() (bool, error) { // if ctx ends, err is the last refusal
-		_, err = conn.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: name})
-		return err == nil || fault.ClassOf(err) != fault.Busy, nil
+	err := retryable.Busy.Retry(ctx, retryable.Pace{Pause: forgetRetry}, func() error {
+		_, err := conn.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: name})
+		return err
 	})
 	if err != nil {
 		return fmt.Errorf("delete cluster %s: %w", name, err)
@@ -156,9 +154,7 @@ releasing those would end them.`,
 						return fault.New(fault.Invalid, "Fermata itself started guest %s and would end it; use fermata cluster stop", g.GetName())
 					}
 				}
-				_, err = o.Follow(c.Context(), func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
-					return conn.StopCluster(ctx, &api.StopClusterRequest{Name: args[0]})
-				})
+				_, err = o.Follow(c.Context(), remote.Request(conn.StopCluster, &api.StopClusterRequest{Name: args[0]}))
 				if err != nil {
 					return err
 				}

@@ -7,7 +7,6 @@ import (
 	"strconv"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/lab/control"
@@ -104,9 +103,7 @@ func (o *operator) branch(ctx context.Context, conn *remote.Conn, names []string
 	var all view.Branches
 	for _, name := range names {
 		req.Name = name
-		event, err := o.Follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
-			return conn.Branch(ctx, req)
-		})
+		event, err := o.Follow(ctx, remote.Request(conn.Branch, req))
 		if err == nil && event.GetRestart() == nil {
 			err = verb.WrongResult(event)
 		}

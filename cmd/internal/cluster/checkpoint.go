@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/remote"
@@ -169,9 +168,7 @@ func (o *operator) takeCheckpoint(ctx context.Context, req *api.CheckpointReques
 	return o.Call(ctx, "checkpoint "+req.GetCluster(), func(conn *remote.Conn) error {
 		call, end := cancelling(ctx, conn, req.GetCluster())
 		defer end()
-		event, err := o.Follow(call, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
-			return conn.TakeCheckpoint(ctx, req)
-		})
+		event, err := o.Follow(call, remote.Request(conn.TakeCheckpoint, req))
 		if interrupted := ctx.Err() != nil; interrupted && fault.ClassOf(err) == fault.Aborted {
 			return fmt.Errorf("%w; the checkpoint was aborted, and the guests keep running", app.ErrInterrupted)
 		} else if interrupted && err == nil {
@@ -302,9 +299,8 @@ lists the affected guests, and the exit status is 10 (corrupt).`,
 			ctx := c.Context()
 			o.Env.OnInterrupt("the verification is abandoned, and the guests keep running")
 			return o.Call(ctx, "verify checkpoint "+args[0], func(conn *remote.Conn) error {
-				event, err := o.Follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
-					return conn.VerifyCheckpoint(ctx, &api.VerifyCheckpointRequest{Id: args[0]})
-				})
+				req := &api.VerifyCheckpointRequest{Id: args[0]}
+				event, err := o.Follow(ctx, remote.Request(conn.VerifyCheckpoint, req))
 				if err != nil {
 					return err
 				}

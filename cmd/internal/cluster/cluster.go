@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/lab/control"
@@ -140,7 +139,7 @@ func newClusterStartCommand(o *operator) *cobra.Command {
 			}
 			return o.changeCluster(c.Context(), "start cluster "+args[0],
 				"the start is abandoned, and guests that run already keep running",
-				func(ctx context.Context, conn *remote.Conn) (grpc.ServerStreamingClient[api.Event], error) {
+				func(ctx context.Context, conn *remote.Conn) (remote.Events, error) {
 					o.mentionCheckpoints(ctx, conn, args[0])
 					return conn.StartCluster(ctx, &api.StartClusterRequest{Name: args[0], On: where.guests, Disks: disks})
 				})
@@ -193,9 +192,7 @@ checkpoint is drained afterwards. Before you power nodes off, see in
 			o.Env.OnInterrupt("the stop is abandoned, and guests that have not ended yet keep running")
 			return o.Call(c.Context(), "stop cluster "+args[0], func(conn *remote.Conn) error {
 				return orderly.before(c.Context(), o, conn, args[0], func(ctx context.Context) error {
-					return o.printChanged(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
-						return conn.StopCluster(ctx, &api.StopClusterRequest{Name: args[0]})
-					})
+					return o.printChanged(ctx, remote.Request(conn.StopCluster, &api.StopClusterRequest{Name: args[0]}))
 				})
 			})
 		},
@@ -208,15 +205,15 @@ checkpoint is drained afterwards. Before you power nodes off, see in
 
 // changeCluster makes a long call whose result is the cluster, and prints the cluster. See
 // call for do, and app.Env.OnInterrupt for onInterrupt.
-func (o *operator) changeCluster(ctx context.Context, do, onInterrupt string, open func(context.Context, *remote.Conn) (grpc.ServerStreamingClient[api.Event], error)) error {
+func (o *operator) changeCluster(ctx context.Context, do, onInterrupt string, open func(context.Context, *remote.Conn) (remote.Events, error)) error {
 	o.Env.OnInterrupt(onInterrupt)
 	return o.Call(ctx, do, func(conn *remote.Conn) error {
-		return o.printChanged(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) { return open(ctx, conn) })
+		return o.printChanged(ctx, func(ctx context.Context) (remote.Events, error) { return open(ctx, conn) })
 	})
 }
 
 // printChanged follows a long call whose result is the cluster, and prints that.
-func (o *operator) printChanged(ctx context.Context, open func(context.Context) (grpc.ServerStreamingClient[api.Event], error)) error {
+func (o *operator) printChanged(ctx context.Context, open remote.Operation) error {
 	event, err := o.Follow(ctx, open)
 	if err != nil {
 		return err

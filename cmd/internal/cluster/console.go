@@ -1,14 +1,13 @@
 package cluster
 
 import (
-	"errors"
+	"context"
 	"fmt"
 	"io"
 	"os"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
-	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
@@ -55,11 +54,7 @@ standard input detaches. Escape sequences are kept, unless --raw=false.`,
 			}
 			return o.Call(ctx, "read console of "+args[0]+"/"+args[1], func(conn *remote.Conn) error {
 				req := &api.ConsoleRequest{Cluster: args[0], Guest: args[1], Offset: offset, Follow: follow}
-				stream, err := conn.Console(ctx, req)
-				if err != nil {
-					return err
-				}
-				return copyConsole(out, o.Env.Stderr, offset, stream)
+				return o.copyConsole(ctx, conn, req, out)
 			})
 		},
 	}
@@ -71,27 +66,17 @@ standard input detaches. Escape sequences are kept, unless --raw=false.`,
 	return c
 }
 
-// copyConsole writes the console output to w. If the node no longer has some of the output,
-// copyConsole says so on notes. next is the offset of the first byte that was requested.
-func copyConsole(w, notes io.Writer, next uint64, stream grpc.ServerStreamingClient[api.ConsoleChunk]) error {
-	for {
-		chunk, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return nil
+// copyConsole writes the console output to w. If the node no longer has some of it, copyConsole says so.
+func (o *operator) copyConsole(ctx context.Context, conn *remote.Conn, req *api.ConsoleRequest, w io.Writer) error {
+	_, err := remote.ReadConsole(ctx, conn, req, func(data []byte, skipped uint64) error {
+		if skipped > 0 {
+			_, _ = fmt.Fprintf(o.Env.Stderr, "%d bytes of older output are no longer available; "+
+				"console_mib in the node's agent.yaml sets how much is kept\n", skipped)
 		}
-		if err != nil {
-			return err
-		}
-		if at := chunk.GetOffset(); at > next { // agents of earlier versions send no offset
-			_, _ = fmt.Fprintf(notes, "%d bytes of older output are no longer available; "+
-				"console_mib in the node's agent.yaml sets how much is kept\n", at-next)
-			next = at
-		}
-		next += uint64(len(chunk.GetData()))
-		if _, err := w.Write(chunk.GetData()); err != nil {
-			return err
-		}
-	}
+		_, err := w.Write(data)
+		return err
+	})
+	return err
 }
 
 // filtered writes what a text.Filter lets through.

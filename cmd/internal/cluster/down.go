@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/teardown"
@@ -86,9 +85,7 @@ been deleted is no error while its checkpoints or the history tell of it.
 func (o *operator) teardownSteps(conn *remote.Conn, cluster string) teardown.Steps {
 	return teardown.Steps{
 		Stop: func(ctx context.Context) error {
-			_, err := o.Follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
-				return conn.StopCluster(ctx, &api.StopClusterRequest{Name: cluster})
-			})
+			_, err := o.Follow(ctx, remote.Request(conn.StopCluster, &api.StopClusterRequest{Name: cluster}))
 			return err
 		},
 		Delete: func(ctx context.Context, force bool) ([]string, error) {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"slices"
 
-	"google.golang.org/grpc"
-
 	"fermata/cmd/internal/access"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
@@ -38,9 +36,8 @@ func CheckpointFlushed(ctx context.Context, op *verb.Operator, cluster, guest, d
 			o.Env.Notice("warning: its disk may lack what guest %s has written last: run sync: %s",
 				guest, text.Shown(text.OneLine(err)))
 		}
-		event, err := o.Follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
-			return conn.TakeCheckpoint(ctx, &api.CheckpointRequest{Cluster: cluster, Label: "image of " + guest})
-		})
+		req := &api.CheckpointRequest{Cluster: cluster, Label: "image of " + guest}
+		event, err := o.Follow(ctx, remote.Request(conn.TakeCheckpoint, req))
 		if id = event.GetCheckpoint().GetId(); err == nil && id == "" {
 			return verb.WrongResult(event)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/render"
+	"fermata/cmd/internal/retryable"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
 	"fermata/protocol/api"
@@ -114,7 +115,7 @@ func (o *operator) followEvents(ctx context.Context, req *api.ReadHistoryRequest
 			}
 			return nil
 		})
-		if class := fault.ClassOf(err); !reached || ctx.Err() != nil || class != fault.Unavailable && class != fault.Unknown {
+		if !reached || ctx.Err() != nil || !retryable.Outage.Has(err) {
 			return true, err
 		}
 		if !said {

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/lab/control"
@@ -109,9 +108,7 @@ func newPutBackCommand(o *operator, c *cobra.Command, rollback bool) *cobra.Comm
 // putBack sends the request for a restart or a rollback, follows it and prints the result.
 func (o *operator) putBack(ctx context.Context, do string, req *api.RestartRequest) error {
 	return o.Call(ctx, do, func(conn *remote.Conn) error {
-		event, err := o.Follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
-			return conn.Restart(ctx, req)
-		})
+		event, err := o.Follow(ctx, remote.Request(conn.Restart, req))
 		if err != nil {
 			return err
 		}

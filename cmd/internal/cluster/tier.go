@@ -1,10 +1,7 @@
 package cluster
 
 import (
-	"context"
-
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
@@ -24,9 +21,8 @@ until it is durable. The guests are not paused, and transient checkpoints go on.
 			ctx := c.Context()
 			o.Env.OnInterrupt("the coordinator completes the drain, and the guests keep running")
 			return o.Call(ctx, "drain cluster "+args[0], func(conn *remote.Conn) error {
-				event, err := o.Follow(ctx, func(ctx context.Context) (grpc.ServerStreamingClient[api.Event], error) {
-					return conn.DrainCheckpoint(ctx, &api.DrainCheckpointRequest{Cluster: args[0]})
-				})
+				req := &api.DrainCheckpointRequest{Cluster: args[0]}
+				event, err := o.Follow(ctx, remote.Request(conn.DrainCheckpoint, req))
 				if err != nil {
 					return err
 				}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/access"
 	"fermata/cmd/internal/app"
@@ -172,8 +171,8 @@ func (o *operator) createAndStart(ctx context.Context, conn *remote.Conn, name s
 		return nil, err
 	}
 	var watched bootWatch
-	event, err := o.Follow(ctx, func(ctx context.Context) (_ grpc.ServerStreamingClient[api.Event], err error) {
-		watched.ServerStreamingClient, err = conn.StartCluster(ctx, &api.StartClusterRequest{Name: name})
+	event, err := o.Follow(ctx, func(ctx context.Context) (_ remote.Events, err error) {
+		watched.Events, err = conn.StartCluster(ctx, &api.StartClusterRequest{Name: name})
 		return &watched, err
 	})
 	switch {
@@ -192,13 +191,13 @@ func (o *operator) createAndStart(ctx context.Context, conn *remote.Conn, name s
 
 // bootWatch is the event stream of a start. It notices guests that have nothing to boot.
 type bootWatch struct {
-	grpc.ServerStreamingClient[api.Event]
+	remote.Events
 	unbootable *api.Event
 }
 
 // Recv returns the next event.
 func (w *bootWatch) Recv() (*api.Event, error) {
-	event, err := w.ServerStreamingClient.Recv()
+	event, err := w.Events.Recv()
 	if strings.HasPrefix(event.GetText(), api.NothingToBoot) {
 		w.unbootable = event
 		return &api.Event{Step: event.GetStep()}, nil // it becomes the error of the command

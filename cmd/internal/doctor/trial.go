@@ -6,12 +6,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"strings"
 	"time"
-
-	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/config"
 	"fermata/cmd/internal/remote"
@@ -134,7 +131,8 @@ func (t *trial) launch(ctx context.Context) (finding, error) {
 	if _, err := t.conn.CreateCluster(ctx, &api.CreateClusterRequest{SpecYaml: data}); err != nil {
 		return finding{}, err
 	}
-	if _, err := resultOf(t.conn.StartCluster(ctx, &api.StartClusterRequest{Name: trialName})); err != nil {
+	req := &api.StartClusterRequest{Name: trialName}
+	if _, err := remote.Request(t.conn.StartCluster, req).Await(ctx, nil); err != nil {
 		return finding{}, err
 	}
 	accel := "emulation (TCG)"
@@ -212,15 +210,11 @@ func (t *trial) awaitSign(ctx context.Context) error {
 
 // signs counts the signs of life on the guest's console.
 func (t *trial) signs(ctx context.Context) (n int, err error) {
-	console, err := t.conn.Console(ctx, &api.ConsoleRequest{Cluster: trialName, Guest: trialName})
-	for err == nil {
-		var chunk *api.ConsoleChunk
-		chunk, err = console.Recv()
-		n += bytes.Count(chunk.GetData(), []byte{sign})
-	}
-	if errors.Is(err, io.EOF) {
-		return n, nil
-	}
+	req := &api.ConsoleRequest{Cluster: trialName, Guest: trialName}
+	_, err = remote.ReadConsole(ctx, t.conn, req, func(data []byte, _ uint64) error {
+		n += bytes.Count(data, []byte{sign})
+		return nil
+	})
 	return n, err
 }
 
@@ -232,7 +226,7 @@ func (t *trial) checkpoint(ctx context.Context) (finding, error) {
 		{Cluster: trialName},
 		{Cluster: trialName, Audit: true},
 	} {
-		result, err := resultOf(t.conn.TakeCheckpoint(ctx, request))
+		result, err := remote.Request(t.conn.TakeCheckpoint, request).Await(ctx, nil)
 		if err == nil && len(result.GetCheckpoint().GetGuests()) == 0 {
 			err = fault.New(fault.Internal, "the checkpoint has no guest")
 		}
@@ -265,18 +259,12 @@ func (t *trial) liveDisks(context.Context) (finding, error) {
 }
 
 func (t *trial) restart(ctx context.Context) (finding, error) {
-	if _, err := resultOf(t.conn.Restart(ctx, &api.RestartRequest{Cluster: trialName, Rollback: true})); err != nil {
+	req := &api.RestartRequest{Cluster: trialName, Rollback: true}
+	if _, err := remote.Request(t.conn.Restart, req).Await(ctx, nil); err != nil {
 		return finding{}, err
 	}
 	if err := t.awaitSign(ctx); err != nil {
 		return finding{}, err
 	}
 	return ok("the guest continues from its checkpoint"), nil
-}
-
-func resultOf(events grpc.ServerStreamingClient[api.Event], err error) (*api.Event, error) {
-	if err != nil {
-		return nil, err
-	}
-	return remote.Result(events, func(*api.Event) {})
 }

@@ -8,6 +8,14 @@ import (
 	"testing"
 )
 
+// setOfClasses matches a list of classes of errors, or a line with two that may pass, or with three of any kind.
+const (
+	passingClass = `fault\.(Unavailable|Unknown|Stale|Deadline|Aborted|Busy)\b`
+	anyClass     = `(` + passingClass + `|fault\.(Invalid|NotFound|Exists|NoSpace|Mismatch|Corrupt|Denied|Internal)\b)`
+	setOfClasses = `\[\]fault\.Class\{|retryable\.Set[{(]|` + passingClass + `.*` + passingClass + `|` +
+		anyClass + `(.*` + anyClass + `){2}`
+)
+
 // saidOnce lists what has one implementation: the files below a folder that may match a pattern, each with its reason.
 var saidOnce = []struct {
 	below, pattern, instead string
@@ -18,6 +26,18 @@ var saidOnce = []struct {
 	}},
 	{"nodeagent/member/", `errgroup\.WithContext`, "nodeagent/internal/crew", nil},
 	{"nodeagent/lifecycle/", `errgroup\.WithContext`, "nodeagent/internal/crew", nil},
+	{"cmd/", setOfClasses, "a row of cmd/internal/retryable", map[string]string{
+		"cmd/internal/retryable/retryable.go":  "is the table",
+		"cmd/internal/private/ledger/store.go": "keeps a coordinator from repeating a write",
+		"cmd/internal/bench/trial.go":          "tells a refused mode from a failed measurement",
+	}},
+	{"cmd/", `\.Console\(\w+`, "remote.ReadConsole", map[string]string{
+		"cmd/internal/remote/console.go": "is the implementation",
+	}},
+	{"cmd/", `client\.Result\(|GetResult\(\) [!=]= nil`, "remote.Operation.Await", map[string]string{
+		"cmd/internal/remote/operation.go": "is the implementation",
+		"cmd/internal/cluster/adopt.go":    "only watches the events that Await reads",
+	}},
 	{"", `"/proc/([^"]*/)?mount(s|info)"|/etc/mtab`, "github.com/moby/sys/mountinfo", map[string]string{
 		"vmm/qemu/blockdev/storage.go":               "gives the table of another process to the library",
 		"cmd/internal/container/pid1/conventions.go": "makes the link for other programs",

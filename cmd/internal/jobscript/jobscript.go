@@ -20,6 +20,7 @@ import (
 	"fermata/cmd/internal/jobstate"
 	"fermata/cmd/internal/results/guestclock"
 	"fermata/cmd/internal/results/rerun"
+	"fermata/cmd/internal/retryable"
 	"fermata/cmd/internal/share"
 	"fermata/cmd/internal/shell"
 	"fermata/cmd/internal/surroundings"
@@ -158,14 +159,7 @@ func (j Job) Run(ctx context.Context, c Cluster) (status int, err error) {
 var errNoLogin = errors.New("log in")
 
 // passes reports whether an error is that of a lost connection.
-func passes(err error) bool {
-	switch fault.ClassOf(err) {
-	case fault.Unavailable, fault.Unknown, fault.Aborted, fault.Busy, fault.Stale:
-		return true
-	default:
-		return errors.Is(err, errNoLogin)
-	}
-}
+func passes(err error) bool { return retryable.JobCommand.Has(err) || errors.Is(err, errNoLogin) }
 
 // try does all that remains, with one login to the first guest.
 func (r *run) try(ctx context.Context) (status int, err error) {

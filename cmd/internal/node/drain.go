@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/remote"
@@ -93,7 +92,7 @@ func (d drain) run(ctx context.Context, nodes nodeList) error {
 			return fmt.Errorf("cordon %s: %w", name, err)
 		}
 	}
-	one := func(name string) (*api.Event, error) { return d.Follow(ctx, d.opener(name, deadline)) }
+	one := func(name string) (*api.Event, error) { return d.Follow(ctx, d.request(name, deadline)) }
 	if d.within > 0 && len(nodes.names) > 1 {
 		one = d.together(ctx, nodes.names, deadline)
 	}
@@ -112,16 +111,12 @@ func (d drain) run(ctx context.Context, nodes nodeList) error {
 	return cmp.Or(err, stuck)
 }
 
-type events = grpc.ServerStreamingClient[api.Event]
-
-func (d drain) opener(name string, deadline time.Time) func(context.Context) (events, error) {
-	return func(ctx context.Context) (events, error) {
-		req := &api.DrainNodeRequest{Name: name, Reason: d.reason}
-		if d.within > 0 {
-			req.WithinMs = millisUntil(deadline)
-		}
-		return d.conn.DrainNode(ctx, req)
+func (d drain) request(name string, deadline time.Time) remote.Operation {
+	req := &api.DrainNodeRequest{Name: name, Reason: d.reason}
+	if d.within > 0 {
+		req.WithinMs = millisUntil(deadline)
 	}
+	return remote.Request(d.conn.DrainNode, req)
 }
 
 func millisUntil(deadline time.Time) uint64 {
@@ -137,11 +132,7 @@ func (d drain) together(ctx context.Context, names []string, deadline time.Time)
 	var noticing sync.Mutex
 	for i, name := range names {
 		drains.Go(func() {
-			stream, err := d.opener(name, deadline)(ctx)
-			if errs[i] = err; err != nil {
-				return
-			}
-			results[i], errs[i] = remote.Result(stream, func(e *api.Event) {
+			results[i], errs[i] = d.request(name, deadline).Await(ctx, func(e *api.Event) {
 				if strings.HasPrefix(e.GetText(), api.WorkAtRisk) {
 					noticing.Lock()
 					defer noticing.Unlock()

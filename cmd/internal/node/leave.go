@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
 	"fermata/protocol/api"
@@ -76,7 +77,7 @@ func (o *operator) leave(ctx context.Context, s self, deadline time.Time) error 
 		defer cancel(nil)
 		silent := time.AfterFunc(answerBudget, func() { cancel(errSilent) })
 		defer silent.Stop()
-		event, err = o.Follow(ctx, func(ctx context.Context) (events, error) {
+		event, err = o.Follow(ctx, func(ctx context.Context) (remote.Events, error) {
 			stream, err := registry.Leave(ctx, &api.LeaveRequest{Node: s.name, WithinMs: millisUntil(deadline)})
 			return heard{stream, func() { silent.Reset(silenceBudget); led = time.Now() }}, err
 		})
@@ -98,13 +99,13 @@ var errSilent = fault.New(fault.Unavailable, "it does not answer")
 
 // heard is a stream that reports each event, and leaves out the leader's heartbeats.
 type heard struct {
-	events
+	remote.Events
 	note func()
 }
 
 func (h heard) Recv() (*api.Event, error) {
 	for {
-		e, err := h.events.Recv()
+		e, err := h.Events.Recv()
 		if err != nil {
 			return nil, err
 		}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"fermata/cmd/internal/config"
+	"fermata/cmd/internal/retryable"
 	"fermata/protocol/address"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -64,10 +65,10 @@ func (s self) callLeader(ctx context.Context, giveUp func(error) bool, call func
 		hopeless := true
 		for _, addr := range s.coordinators {
 			err := s.call(addr, call)
-			switch fault.ClassOf(err) {
-			case fault.Unavailable, fault.Unknown, fault.Stale, fault.Deadline, fault.Aborted:
+			switch {
+			case retryable.Transient.Has(err):
 				hopeless = false
-			case fault.Invalid: // it may be a standby that is too old for the call
+			case fault.ClassOf(err) == fault.Invalid: // it may be a standby that is too old for the call
 			default:
 				return true, err
 			}

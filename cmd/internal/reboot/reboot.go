@@ -15,6 +15,7 @@ import (
 
 	"fermata/cmd/internal/access"
 	"fermata/cmd/internal/container/plan"
+	"fermata/cmd/internal/retryable"
 	"fermata/cmd/internal/shell"
 	"fermata/coordinator/spec"
 	"fermata/protocol/api"
@@ -216,8 +217,8 @@ func (p *Plan) orderly(ctx context.Context, user string) error {
 // hasReset reports whether the guest has reset itself since before.
 func (p *Plan) hasReset(ctx context.Context, before *api.GuestResets) (bool, error) {
 	now, err := p.state(ctx)
-	switch class := fault.ClassOf(err); {
-	case ctx.Err() != nil, class == fault.Unavailable, class == fault.Unknown, class == fault.Deadline:
+	switch {
+	case ctx.Err() != nil, retryable.Outage.Has(err):
 		return false, nil // the guest goes on without its agent and its coordinator
 	case err != nil || now.GetResets().GetCount() <= before.GetCount():
 		return false, err

@@ -3,8 +3,6 @@ package remote
 import (
 	"context"
 
-	"google.golang.org/grpc"
-
 	"fermata/cmd/internal/lab/labnet"
 	"fermata/protocol/api"
 	"fermata/protocol/client"
@@ -34,9 +32,4 @@ func Dial(ctx context.Context, t Target) (*Conn, error) {
 
 func (t Target) config() client.Config {
 	return client.Config{Addresses: t.Addresses, Plaintext: t.Plaintext, Files: t.Files, Hint: hint}
-}
-
-// Result is client.Result.
-func Result(events grpc.ServerStreamingClient[api.Event], progress func(*api.Event)) (*api.Event, error) {
-	return client.Result(events, progress)
 }

@@ -4,10 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
-
-	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/progress"
@@ -32,25 +29,15 @@ func (o *Operator) Call(ctx context.Context, do string, calls func(*remote.Conn)
 	return errors.Join(Attempt(do, err), conn.Close())
 }
 
-// Follow shows the progress of a long call and returns its last event, which holds the
-// result.
-func (o *Operator) Follow(
-	ctx context.Context, open func(context.Context) (grpc.ServerStreamingClient[api.Event], error),
-) (*api.Event, error) {
-	// End the stream, too, if this function returns early.
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := open(ctx)
-	if err != nil {
-		return nil, err
-	}
+// Follow awaits an operation, and shows its progress.
+func (o *Operator) Follow(ctx context.Context, operation remote.Operation) (*api.Event, error) {
 	display, err := progress.New(ctx, o.Progress, o.Env.Stderr, o.Env.Terminal)
 	if err != nil {
 		return nil, err
 	}
 	defer display.Close()
 	defer o.Env.RedirectNotices(display)()
-	event, err := remote.Result(stream, func(e *api.Event) {
+	event, err := operation.Await(ctx, func(e *api.Event) {
 		if strings.HasPrefix(e.GetText(), api.NothingToBoot) { // must outlast the display
 			o.Env.Notice("warning: guest %s: %s", text.Shown(e.GetGuest()), text.Shown(e.GetText()))
 			return
@@ -61,26 +48,10 @@ func (o *Operator) Follow(
 		}
 		display.Event(e)
 	})
-	if err != nil {
-		return nil, err
-	}
-	if err = drain(stream); err == nil {
+	if err == nil {
 		display.Done()
 	}
 	return event, err
-}
-
-// drain reads the end of a stream after its result. An error there means that the result is
-// not valid.
-func drain(stream grpc.ServerStreamingClient[api.Event]) error {
-	switch _, err := stream.Recv(); {
-	case errors.Is(err, io.EOF):
-		return nil
-	case err != nil:
-		return err
-	default:
-		return fault.New(fault.Internal, "the coordinator sent another event after the result")
-	}
 }
 
 // WrongResult returns the error for a result of a kind that does not belong to the call.

@@ -19,6 +19,7 @@ import (
 	"fermata/cmd/internal/campaign/results"
 	"fermata/cmd/internal/campaign/scenario"
 	"fermata/cmd/internal/campaign/trial"
+	"fermata/cmd/internal/remote"
 	"fermata/coordinator/spec"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -145,7 +146,8 @@ func (e *Engine) boot(ctx context.Context) error {
 	if _, err := e.Operator.CreateCluster(ctx, &api.CreateClusterRequest{SpecYaml: canonical}); err != nil {
 		return fmt.Errorf("create cluster %s: %w", state.Cluster, err)
 	}
-	if err := operate(ctx, e.Operator.StartCluster, &api.StartClusterRequest{Name: state.Cluster}); err != nil {
+	req := &api.StartClusterRequest{Name: state.Cluster}
+	if err := operate(ctx, remote.Request(e.Operator.StartCluster, req)); err != nil {
 		if err = fmt.Errorf("start cluster %s: %w", state.Cluster, err); ctx.Err() != nil {
 			return err
 		}

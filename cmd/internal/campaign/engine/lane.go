@@ -9,15 +9,13 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/trial"
 	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/retryable"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
-	"fermata/protocol/wait"
 )
 
 const (
@@ -52,36 +50,26 @@ func owns(own, cluster string) bool {
 const alphabet = "abcdefghijklmnopqrstuvwxyz234567"
 
 // patiently repeats a call while its cluster is busy.
-func patiently(ctx context.Context, call func() error) (err error) {
-	begun := time.Now()
-	if ended := wait.Backoff(ctx, 20*time.Millisecond, time.Second, func() (bool, error) {
-		err = call()
-		return fault.ClassOf(err) != fault.Busy || time.Since(begun) > busyTime, nil
-	}); ended != nil {
+func patiently(ctx context.Context, call func() error) error {
+	pace := retryable.Pace{Pause: 20 * time.Millisecond, LongestPause: time.Second, Patience: busyTime}
+	err := retryable.Busy.Retry(ctx, pace, call)
+	if retryable.Busy.Has(err) && ctx.Err() != nil {
 		return ctx.Err()
 	}
 	return err
 }
 
-// operate makes a call that has events, and waits for its result.
-func operate[R any](
-	ctx context.Context, call func(context.Context, R, ...grpc.CallOption) (grpc.ServerStreamingClient[api.Event], error),
-	request R,
-) error {
+// operate awaits an operation patiently.
+func operate(ctx context.Context, o remote.Operation) error {
 	return patiently(ctx, func() error {
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		events, err := call(ctx, request)
-		if err == nil {
-			_, err = remote.Result(events, func(*api.Event) {})
-		}
+		_, err := o.Await(ctx, nil)
 		return err
 	})
 }
 
 // remove stops and deletes a cluster, if it exists. Its stable checkpoints stay.
 func remove(ctx context.Context, op api.OperatorClient, cluster string) error {
-	err := operate(ctx, op.StopCluster, &api.StopClusterRequest{Name: cluster})
+	err := operate(ctx, remote.Request(op.StopCluster, &api.StopClusterRequest{Name: cluster}))
 	if err == nil {
 		err = patiently(ctx, func() error {
 			_, err := op.DeleteCluster(ctx, &api.DeleteClusterRequest{Name: cluster, Force: true})
@@ -120,13 +108,14 @@ func (l *lane) start(ctx context.Context, checkpoint string) (err error) {
 	if l.rewinds {
 		l.Cluster, _, _ = strings.Cut(checkpoint, "@")
 		req := &api.RestartRequest{Cluster: l.Cluster, From: checkpoint, Rollback: true, Memory: memory}
-		return attempt("rewind to "+checkpoint, operate(ctx, l.Operator.Restart, req))
+		return attempt("rewind to "+checkpoint, operate(ctx, remote.Request(l.Operator.Restart, req)))
 	}
 	switch {
 	case l.spent:
 		err = remove(ctx, l.Operator, l.Cluster)
 	case l.Cluster != "":
-		err = attempt("stop "+l.Cluster, operate(ctx, l.Operator.StopCluster, &api.StopClusterRequest{Name: l.Cluster}))
+		stop := remote.Request(l.Operator.StopCluster, &api.StopClusterRequest{Name: l.Cluster})
+		err = attempt("stop "+l.Cluster, operate(ctx, stop))
 	}
 	if err != nil {
 		return err
@@ -137,7 +126,7 @@ func (l *lane) start(ctx context.Context, checkpoint string) (err error) {
 	}
 	// As after a rewind, the guests draw the same random numbers each time. What is to vary comes from the seed.
 	req := &api.BranchRequest{CheckpointId: checkpoint, Name: l.Cluster, SameRandomness: true, Memory: memory}
-	err = operate(ctx, l.Operator.Branch, req)
+	err = operate(ctx, remote.Request(l.Operator.Branch, req))
 	if !fresh && fault.ClassOf(err) == fault.Exists { // a drain of its node has taken a checkpoint of the last one
 		l.spent = true
 		return l.start(ctx, checkpoint)

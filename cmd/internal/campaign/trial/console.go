@@ -16,11 +16,11 @@ import (
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
 	"fermata/cmd/internal/campaign/verdict"
+	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/retryable"
 	"fermata/protocol/api"
 	"fermata/protocol/attach"
-	"fermata/protocol/fault"
 	"fermata/protocol/text"
-	"fermata/protocol/wait"
 )
 
 const (
@@ -100,10 +100,9 @@ func (v *visit) attach(ctx context.Context, guest, input string) (err error) {
 func (v *visit) dialConsole(ctx context.Context, guest string) (conn *attach.Conn, err error) {
 	life, end := context.WithCancel(v.life)
 	defer context.AfterFunc(ctx, end)()
-	begun := time.Now()
-	_ = wait.Until(life, firstPause, func() (bool, error) { // if life ends, err is the last refusal
+	err = retryable.Busy.Retry(life, retryable.Pace{Pause: firstPause, Patience: releaseTime}, func() (err error) {
 		conn, err = attach.Dial(life, v.Operator, &api.AttachTarget{Cluster: v.Cluster, Guest: guest, Console: true})
-		return fault.ClassOf(err) != fault.Busy || time.Since(begun) > releaseTime, nil
+		return err
 	})
 	if err != nil {
 		end()
@@ -160,20 +159,13 @@ func (v *visit) show(guest, line string) bool {
 func (v *visit) readLog(
 	ctx context.Context, guest string, from uint64, follow bool, to io.Writer,
 ) (end uint64, trimmed bool, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := v.Operator.Console(ctx, &api.ConsoleRequest{
-		Cluster: v.Cluster, Guest: guest, Offset: from, Follow: follow,
+	req := &api.ConsoleRequest{Cluster: v.Cluster, Guest: guest, Offset: from, Follow: follow}
+	end, err = remote.ReadConsole(ctx, v.Operator, req, func(data []byte, skipped uint64) error {
+		trimmed = trimmed || skipped > 0
+		_, err := to.Write(data)
+		return err
 	})
-	for end = from; err == nil; {
-		var chunk *api.ConsoleChunk
-		if chunk, err = stream.Recv(); err == nil {
-			trimmed = trimmed || chunk.GetOffset() > end
-			end = max(end, chunk.GetOffset()) + uint64(len(chunk.GetData()))
-			_, err = to.Write(chunk.GetData())
-		}
-	}
-	if errors.Is(err, io.EOF) || errors.Is(err, errEnough) {
+	if errors.Is(err, errEnough) {
 		err = nil
 	}
 	return end, trimmed, err

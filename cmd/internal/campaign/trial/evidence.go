@@ -170,13 +170,8 @@ func (h *harmless) Write(p []byte) (int, error) {
 
 // Checkpoint takes a checkpoint of the cluster, and returns its ID. Its label names the campaign and what.
 func (s Stage) Checkpoint(ctx context.Context, what string) (string, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	label := "campaign " + text.Clip(text.Shown(s.File.Name), 100) + ": " + what
-	events, err := s.Operator.TakeCheckpoint(ctx, &api.CheckpointRequest{Cluster: s.Cluster, Label: label})
-	if err != nil {
-		return "", err
-	}
-	last, err := remote.Result(events, func(*api.Event) {})
+	req := &api.CheckpointRequest{Cluster: s.Cluster, Label: label}
+	last, err := remote.Request(s.Operator.TakeCheckpoint, req).Await(ctx, nil)
 	return last.GetCheckpoint().GetId(), err
 }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"fermata/cmd/internal/access"
-	"fermata/protocol/fault"
+	"fermata/cmd/internal/retryable"
 	"fermata/protocol/wait"
 )
 
@@ -65,8 +65,7 @@ func (v *visit) logIn(ctx context.Context, a account) (s *access.Session, discar
 		if s, err = v.open(ctx, l, a); ctx.Err() == nil {
 			last = err
 		}
-		class := fault.ClassOf(err)
-		return class == fault.None || class == fault.Invalid || class == fault.NotFound, nil
+		return !retryable.TrialLogin.Has(err), nil
 	})
 	if ended != nil {
 		return nil, nil, cmp.Or(last, ended)

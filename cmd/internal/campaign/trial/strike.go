@@ -12,8 +12,8 @@ import (
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
 	"fermata/cmd/internal/campaign/verdict"
+	"fermata/cmd/internal/retryable"
 	"fermata/protocol/api"
-	"fermata/protocol/fault"
 	"fermata/protocol/injection"
 	"fermata/protocol/wait"
 )
@@ -261,13 +261,13 @@ func (v *visit) watchDisks(ctx context.Context, strikes []*strike) {
 	unwatched := map[string]error{}
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
-	for i, err := range each(guests, func(guest string) (err error) {
+	pace := retryable.Pace{Pause: firstPause, LongestPause: longestPause}
+	for i, err := range each(guests, func(guest string) error {
 		f := &api.Fault{Kind: injection.DiskWatch, Guests: []string{guest}, ForMs: forever}
-		_ = wait.Backoff(ctx, firstPause, longestPause, func() (bool, error) { // a lazy disk has to arrive first
-			_, err = v.Operator.Inject(ctx, &api.InjectRequest{Cluster: v.Cluster, Fault: f})
-			return fault.ClassOf(err) != fault.Busy, nil
+		return retryable.Busy.Retry(ctx, pace, func() error { // a lazy disk has to arrive first
+			_, err := v.Operator.Inject(ctx, &api.InjectRequest{Cluster: v.Cluster, Fault: f})
+			return err
 		})
-		return err
 	}) {
 		unwatched[guests[i]] = err
 	}
