@@ -8,7 +8,6 @@
 //	campaign    series of trials with faults, from one checkpoint
 //	bench       what checkpoints cost on a site
 //	repo        a repository, without a coordinator
-//	container   containers as guests: their images, their cache and their init
 //	batch       batch jobs: hooks and job scripts
 //	machine     this machine and its certificates
 //	setup       the first configuration of a machine
@@ -16,8 +15,9 @@
 //
 // The work behind them:
 //
+//	container   containers as guests: their images, their cache, their init and their command
 //	access      logins to guests: commands, files and ports
-//	upspec      the specification that the flags of "up" or of a job stand for
+//	upspec      the specification that a file, or the flags of "up" or of a job, stand for
 //	teardown    the removal of a cluster, for "down"
 //	reboot      the reboot of one guest, and its evidence
 //	cloudinit   whether cloud-init has ended in a guest, and how
@@ -44,7 +44,8 @@
 //
 //	app         signals, the printed error and the exit status
 //	verb        arguments, flags and help
-//	remote      the connection to the leading coordinator
+//	remote      the connection to the leading coordinator, its operations and consoles
+//	retryable   the errors after which a call is repeated
 //	view        the results that commands print
 //	render      tables, JSON and YAML
 //	progress    progress of long operations

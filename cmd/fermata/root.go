@@ -12,8 +12,9 @@ import (
 	"fermata/cmd/internal/bench"
 	"fermata/cmd/internal/campaign"
 	"fermata/cmd/internal/cluster"
-	"fermata/cmd/internal/container"
+	"fermata/cmd/internal/container/command"
 	"fermata/cmd/internal/daemon"
+	"fermata/cmd/internal/lab/control"
 	"fermata/cmd/internal/machine"
 	"fermata/cmd/internal/monitor"
 	"fermata/cmd/internal/node"
@@ -84,16 +85,16 @@ func newRootCommand(env *app.Env) *cobra.Command {
 	root.SetHelpCommandGroupID(groupMachine)
 	root.SetCompletionCommandGroupID(groupMachine)
 	op := &verb.Operator{Env: env}
-	op.Remote.AddFlags(root.PersistentFlags())
+	op.Connects(root.PersistentFlags())
 	inGroup(root, groupOperate, cluster.Commands(op, repo.CheckpointCommands(op)...)...)
 	inGroup(root, groupOperate, node.Command(op), campaign.Command(op), bench.Command(op))
 	inGroup(root, groupOperate, repo.ImageCommand(op, cluster.CheckpointFlushed), repo.Command(op),
-		container.Command(op, container.RefillCommand(op, repo.NewSaved(op))))
+		command.Container(op, repo.NewSaved(op)))
 	monitor.Trace(env, root.Commands()...)
 	inGroup(root, groupBatch, batch.Commands(op)...)
 	inGroup(root, groupMachine, setup.Command(env))
 	inGroup(root, groupMachine, machine.Commands(op)...)
-	inGroup(root, groupDaemon, daemon.Commands(op)...)
+	inGroup(root, groupDaemon, daemon.Commands(op, control.Commands(op)...)...)
 	inGroup(root, groupMachine, newManualCommand())
 	root.AddCommand(helpTopics()...)
 	root.InitDefaultCompletionCmd()

@@ -9,9 +9,9 @@ import (
 	"slices"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"fermata/cmd/internal/app"
-	"fermata/cmd/internal/container"
 	"fermata/cmd/internal/jobscript"
 	"fermata/cmd/internal/share"
 	"fermata/cmd/internal/surroundings"
@@ -50,6 +50,7 @@ directory continues it.
 // apptainer is what "fermata run" has beyond the other commands that run a job.
 type apptainer struct {
 	capture.Options
+	env    []string // each --env as it was typed
 	noHome bool
 }
 
@@ -91,7 +92,7 @@ func newApptainerCommand(o *verb.Operator) *cobra.Command {
 	other.addFlags(c)
 	f.StringVar(&other.job, "job", "", "`ID` of the job (default: the batch system's)")
 	f.StringVar(&r.request.Key, "key", "", "`NAME` of its cluster (default: the ID)")
-	f.StringArrayVar(&r.apptainer.Env, "env", nil, "`NAME=VALUE` of variables for the command")
+	f.StringArrayVar(&r.apptainer.env, "env", nil, "`NAME=VALUE` of variables for the command")
 	f.StringSliceVar(&r.apptainer.EnvFiles, "env-file", nil, "`FILE` with such variables")
 	f.BoolVarP(&r.apptainer.CleanEnv, "cleanenv", "e", false, "do not pass your environment on")
 	f.StringVar(&r.apptainer.Dir, "pwd", "", "`DIRECTORY` in which the command starts")
@@ -122,12 +123,27 @@ func (a *apptainer) words() []string {
 	if a == nil {
 		return nil
 	}
-	return slices.Concat(a.Env, a.EnvFiles, []string{a.Dir})
+	return slices.Concat(a.env, a.EnvFiles, []string{a.Dir})
+}
+
+// parseEnv reads the values of --env. Apptainer's rules for commas and quotes are pflag's.
+func parseEnv(words []string) (surroundings.Variables, error) {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	typed := flags.StringToString("env", nil, "")
+	for _, word := range words {
+		if err := flags.Lookup("env").Value.Set(word); err != nil {
+			return nil, fault.Wrap(fault.Invalid, err, "--env %q", word)
+		}
+	}
+	return *typed, nil
 }
 
 // surround gives the script this process's surroundings, and returns the binds that come before those of the user.
 func (a *apptainer) surround(ctx context.Context, op *verb.Operator, s *script) (binds []share.Bind, err error) {
 	a.Notice = op.Env.Notice
+	if a.Env, err = parseEnv(a.env); err != nil {
+		return nil, err
+	}
 	if s.Surroundings, err = capture.Apptainer(ctx, a.Options); err != nil {
 		return nil, err
 	}
@@ -135,7 +151,7 @@ func (a *apptainer) surround(ctx context.Context, op *verb.Operator, s *script) 
 	if home := op.Env.Getenv("HOME"); path.IsAbs(home) {
 		user.Home = surroundings.Text(home)
 	}
-	ofSite, err := container.SiteBinds(op)
+	ofSite, err := callerOf(op).SiteBinds()
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package batch
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/surroundings"
 	"fermata/cmd/internal/verb"
+	"fermata/protocol/fault"
 )
 
 func TestPlanSite_HasTheDefaultsOfApptainer(t *testing.T) {
@@ -101,5 +103,17 @@ func TestDetect(t *testing.T) {
 		if !strings.Contains(got, c.want) {
 			t.Errorf("%s %s: %s, want %s", c.variables, c.flags, got, c.want)
 		}
+	}
+}
+
+// These are the results of Apptainer 1.4.5.
+func TestParseEnv(t *testing.T) {
+	got, err := parseEnv([]string{"A=1,B=two", "C=1,2", "D="})
+	want := surroundings.Variables{"A": "1", "B": "two", "C": "1,2", "D": ""}
+	if err != nil || !maps.Equal(got, want) {
+		t.Errorf("%q, %v; want %q", got, err, want)
+	}
+	if _, err := parseEnv([]string{"NAME"}); fault.ClassOf(err) != fault.Invalid {
+		t.Errorf("a name without a value: %v", err)
 	}
 }

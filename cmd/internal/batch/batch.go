@@ -25,7 +25,11 @@ func Commands(o *verb.Operator) []*cobra.Command {
 		verb.Group("slurm", "Run clusters in Slurm jobs", newSlurmRunCommand(o), newSlurmHookCommand(o), newSlurmDoctorCommand(o)),
 		verb.Group("job", "Run clusters in the jobs of any batch system",
 			newBeginCommand(o), newRunCommand(o), newCheckpointCommand(o), newEndCommand(o), newAnchorCommand(o),
-			private.AgentCommand(o.Env)),
+			&cobra.Command{
+				Use: "agent", Short: "Run the agent of a job without an installation (started by its anchor)",
+				Hidden: true, Args: cobra.NoArgs,
+				RunE: func(c *cobra.Command, _ []string) error { return private.RunAgent(c.Context(), o.Env) },
+			}),
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 	"fermata/cmd/internal/container/plan"
 	"fermata/cmd/internal/jobstate"
 	"fermata/cmd/internal/upspec"
+	"fermata/cmd/internal/verb"
 	"fermata/coordinator/spec"
 	"fermata/protocol/fault"
 )
@@ -148,7 +149,7 @@ func (r *runner) resolve(ctx context.Context, s *spec.Spec) (*containers, error)
 		c.now = c.before
 		return c, nil
 	}
-	resolved, err := container.Resolve(ctx, r.op, s, use)
+	resolved, err := callerOf(r.op).Resolve(ctx, s, use)
 	if err != nil && known && ctx.Err() == nil {
 		c.now, c.unread = c.before, err
 		return c, nil
@@ -215,4 +216,8 @@ func (r *runner) noteContainers(c *containers, restarted bool) error {
 		r.env.Notice("cannot note the image, so later attempts will read it again: %v", err)
 	}
 	return nil
+}
+
+func callerOf(op *verb.Operator) container.Caller {
+	return container.Caller{Env: op.Env, Remote: op.Remote, Progress: op.Progress}
 }

@@ -40,7 +40,7 @@ func (r *runner) refill(ctx context.Context, b booted) error {
 	if err != nil {
 		return err
 	}
-	refill := container.Refill{Op: r.op}
+	refill := container.Refill{Caller: callerOf(r.op)}
 	if written, err := spec.Stored("", []byte(b.Written)); err == nil { // older releases have recorded no more
 		for _, g := range written.Guests {
 			if g.Container != nil && !slices.Contains(refill.Otherwise, g.Container.Image) {

@@ -16,11 +16,11 @@ import (
 	"fermata/cmd/internal/allocation"
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/attempt"
-	"fermata/cmd/internal/cluster"
 	"fermata/cmd/internal/jobscript"
 	"fermata/cmd/internal/jobstate"
 	"fermata/cmd/internal/rootless"
 	"fermata/cmd/internal/transcript"
+	"fermata/cmd/internal/upspec"
 	"fermata/cmd/internal/verb"
 	"fermata/coordinator/spec"
 	"fermata/protocol/api"
@@ -150,7 +150,7 @@ func (r *runner) prepare(ctx context.Context) (err error) {
 	var s *spec.Spec
 	if r.script.specFile != "" {
 		smallest := func() spec.Allocation { return r.firstAllocation().Allocation }
-		s, err = cluster.ReadSpec(r.env, r.script.specFile, sync.OnceValue(smallest))
+		s, err = upspec.Read(r.env, r.script.specFile, sync.OnceValue(smallest))
 	} else {
 		s, err = r.containerSpec()
 	}

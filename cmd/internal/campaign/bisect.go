@@ -10,6 +10,7 @@ import (
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/campaign/engine"
 	"fermata/cmd/internal/campaign/outcome"
+	"fermata/cmd/internal/checkpointid"
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/fault"
 )
@@ -58,7 +59,7 @@ func newBisectCommand(o operator) *cobra.Command {
 }
 
 func epochOf(flag, value, cluster string, otherwise uint64) (uint64, error) {
-	epoch, ok := verb.ParseEpoch(strings.TrimPrefix(value, cluster+"@"))
+	epoch, ok := checkpointid.ParseEpoch(strings.TrimPrefix(value, cluster+"@"))
 	switch {
 	case value == "":
 		return otherwise, nil

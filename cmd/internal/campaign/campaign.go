@@ -95,9 +95,8 @@ func (o operator) call(ctx context.Context, do string, f *scenario.File, work fu
 
 // resolve draws no bars, because the meter has the terminal.
 func (o operator) resolve(ctx context.Context, s *spec.Spec) (kernels []string, _ error) {
-	quiet := *o.Operator
-	quiet.Progress = progress.None
-	resolved, err := container.Resolve(ctx, &quiet, s, plan.Service)
+	quiet := container.Caller{Env: o.Env, Remote: o.Remote, Progress: progress.None}
+	resolved, err := quiet.Resolve(ctx, s, plan.Service)
 	return resolved.Kernels, err
 }
 

@@ -172,7 +172,7 @@ func execute(ctx context.Context, args ...string) ended {
 	op := &verb.Operator{Env: &app.Env{Stdout: &stdout, Stderr: &stderr, Getenv: func(string) string { return "" }}}
 	op.Remote.ConfigDir = os.DevNull + ".d"
 	root := &cobra.Command{Use: app.Name, SilenceErrors: true, SilenceUsage: true}
-	op.Remote.AddFlags(root.PersistentFlags())
+	op.Connects(root.PersistentFlags())
 	root.AddCommand(Command(op))
 	root.SetArgs(append([]string{"campaign"}, args...))
 	err := root.ExecuteContext(ctx)

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/checkpointid"
 	"fermata/cmd/internal/lab/control"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
@@ -48,7 +49,7 @@ restart --help".`,
 		ValidArgsFunction: o.completeCheckpoints,
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
-		if _, err := verb.ParseCheckpoint(args[0]); err != nil {
+		if _, err := checkpointid.Parse(args[0]); err != nil {
 			return err
 		}
 		names, err := branchNames(name, count, c.Flags().Changed("count"))

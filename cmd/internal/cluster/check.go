@@ -8,6 +8,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"fermata/cmd/internal/render"
+	"fermata/cmd/internal/upspec"
 	"fermata/cmd/internal/verb"
 )
 
@@ -26,7 +27,7 @@ and of containers whose file is missing.`,
   fermata cluster check -f cluster.yaml -o json | jq '.guests[].memory'`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			s, err := ReadSpec(o.Env, file, nil)
+			s, err := upspec.Read(o.Env, file, nil)
 			if err != nil {
 				return err
 			}

@@ -13,6 +13,7 @@ import (
 	"fermata/cmd/internal/lab/control"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/teardown"
+	"fermata/cmd/internal/upspec"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
 	"fermata/protocol/api"
@@ -48,7 +49,7 @@ problem with its line. Relative paths are relative to the specification file.`,
   generate-spec | fermata cluster create -f -`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			s, err := ReadSpec(o.Env, file, nil)
+			s, err := upspec.Read(o.Env, file, nil)
 			if err != nil {
 				return err
 			}

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/checkpointid"
 	"fermata/cmd/internal/lab/control"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
@@ -121,10 +122,10 @@ func (o *operator) putBack(ctx context.Context, do string, req *api.RestartReque
 
 // checkFrom returns an error if the value of --from cannot be a checkpoint of the cluster.
 func checkFrom(cluster, from string) error {
-	if _, epoch := verb.ParseEpoch(from); epoch || from == "latest" {
+	if _, epoch := checkpointid.ParseEpoch(from); epoch || from == "latest" {
 		return nil
 	}
-	of, err := verb.ParseCheckpoint(from)
+	of, err := checkpointid.Parse(from)
 	if err != nil {
 		return app.Usagef("--from %q: want CLUSTER@EPOCH, EPOCH or latest", from)
 	}

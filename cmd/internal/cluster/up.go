@@ -13,6 +13,8 @@ import (
 
 	"fermata/cmd/internal/access"
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/container"
+	"fermata/cmd/internal/container/plan"
 	"fermata/cmd/internal/lab/control"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/upspec"
@@ -81,7 +83,7 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
 		}
 		return err
 	}
-	described := f.Define()
+	described := describing(&f)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if timeout <= 0 {
 			return app.Usagef("--timeout %s: want a positive duration", timeout)
@@ -128,6 +130,26 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
 	return o.Follows(c)
 }
 
+// describing returns the flags whose values f receives.
+func describing(f *upspec.Flags) *pflag.FlagSet {
+	set := pflag.NewFlagSet("", pflag.ContinueOnError)
+	set.StringVar(&f.Image, "image", "", "`name` of the base image")
+	set.StringVar(&f.Container, "container", "", "`source` of a container's image")
+	set.StringVar(&f.App, "app", "", "`name` of the app to run, in a SIF")
+	set.IntVar(&f.Count, "count", 1, "number of guests")
+	set.StringVar(&f.Memory, "memory", "1GiB", "`size` of each guest's memory")
+	set.IntVar(&f.VCPUs, "vcpus", 1, "processors of each guest")
+	set.StringVar(&f.CPU, "cpu", "", "CPU `model` of QEMU, or host")
+	set.StringVar(&f.DiskSize, "disk-size", "", "`size` of each disk (default: the image's)")
+	set.StringVar(&f.Firmware, "firmware", "auto", "auto, bios or uefi")
+	set.StringVar(&f.Accel, "accel", "auto", "auto, kvm or tcg")
+	set.StringVar(&f.User, "user", "root", "`name` of the user who logs in")
+	set.StringArrayVar(&f.SSHKeys, "ssh-key", nil, "`file` with public keys (repeatable)")
+	set.StringVar(&f.UserData, "user-data", "", "`file` with user data for cloud-init")
+	set.BoolVar(&f.NAT, "nat", false, "let the guests reach the outside")
+	return set
+}
+
 // specToUp returns the specification from the file, or else from the flags in described.
 func (o *operator) specToUp(ctx context.Context, f *upspec.Flags, described *pflag.FlagSet, file string,
 	args []string) (s *spec.Spec, err error) {
@@ -135,6 +157,7 @@ func (o *operator) specToUp(ctx context.Context, f *upspec.Flags, described *pfl
 		if len(args) == 0 || !f.HasImage() {
 			return nil, app.Usagef("give CLUSTER and --image or --container, or --file")
 		}
+		f.UserGiven = described.Changed("user")
 		return f.Spec(args[0])
 	}
 	described.VisitAll(func(flag *pflag.Flag) {
@@ -145,7 +168,7 @@ func (o *operator) specToUp(ctx context.Context, f *upspec.Flags, described *pfl
 	if err != nil {
 		return nil, err
 	}
-	if s, err = ReadSpec(o.Env, file, nil); err != nil {
+	if s, err = upspec.Read(o.Env, file, nil); err != nil {
 		return nil, err
 	}
 	if warnOfFiles(ctx, o.Env, s); len(args) == 0 {
@@ -157,6 +180,18 @@ func (o *operator) specToUp(ctx context.Context, f *upspec.Flags, described *pfl
 		_, err = spec.Decode("specification", renamed) // which checks the name
 	}
 	return s, err
+}
+
+// toSend returns the canonical form of an operator's specification, in which containers have become guests.
+func (o *operator) toSend(ctx context.Context, s *spec.Spec) ([]byte, error) {
+	if err := control.Fit(o.Operator, s); err != nil {
+		return nil, err
+	}
+	caller := container.Caller{Env: o.Env, Remote: o.Remote, Progress: o.Progress}
+	if _, err := caller.Resolve(ctx, s, plan.Service); err != nil {
+		return nil, app.Cause(ctx, err)
+	}
+	return s.Encode()
 }
 
 // createAndStart leaves no cluster behind if the start fails, so that the operator can repeat the command.

@@ -21,7 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/cmd/internal/app"
-	"fermata/cmd/internal/container"
+	"fermata/cmd/internal/container/command"
 	"fermata/cmd/internal/container/imagetest"
 	"fermata/cmd/internal/verb"
 	"fermata/internal/machinetest"
@@ -39,11 +39,18 @@ func run(t *testing.T, program string, args ...string) {
 	}
 }
 
+func containerCommand(op *verb.Operator) *cobra.Command { return command.Container(op, noRepository{}) }
+
+// noRepository is enough for "container pull".
+type noRepository struct{ command.Repository }
+
+func (noRepository) AddFlags(*cobra.Command) {}
+
 // pull returns the path of an image's file system in a new cache.
 func pull(t *testing.T, source string) (string, error) {
 	var stdout, stderr bytes.Buffer
 	root := &cobra.Command{Use: app.Name, SilenceErrors: true, SilenceUsage: true}
-	root.AddCommand(container.Command(&verb.Operator{Env: &app.Env{Stdout: &stdout, Stderr: &stderr, Getenv: os.Getenv}}))
+	root.AddCommand(containerCommand(&verb.Operator{Env: &app.Env{Stdout: &stdout, Stderr: &stderr, Getenv: os.Getenv}}))
 	root.SetArgs([]string{"container", "pull", source, "--cache", t.TempDir(), "-o", "json"})
 	if err := root.ExecuteContext(t.Context()); err != nil {
 		return "", err

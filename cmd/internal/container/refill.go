@@ -9,16 +9,15 @@ import (
 
 	"fermata/cmd/internal/container/cache"
 	"fermata/cmd/internal/container/source"
-	"fermata/cmd/internal/verb"
 	"fermata/coordinator/spec"
 	"fermata/internal/provenance"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 )
 
-// Refill brings back what the cache has lost of a specification that Resolve has made. Only Op is required.
+// Refill brings back what the cache has lost of a specification that Resolve has made. Only Caller is required.
 type Refill struct {
-	Op *verb.Operator
+	Caller Caller
 	// From has sources of images that are tried before the recorded ones, and Otherwise those for a guest without.
 	From, Otherwise []string
 	// Saved returns the boot files that a checkpoint has of a guest.
@@ -76,6 +75,11 @@ func (r Refill) Images(ctx context.Context, s *spec.Spec) (all []Refilled, err e
 	return all, err
 }
 
+// Image brings back the image that has had a path, without a specification.
+func (r Refill) Image(ctx context.Context, path string) (Refilled, error) {
+	return r.image(ctx, made{Guest: spec.Guest{Disks: []spec.Disk{{Path: path}}}})
+}
+
 func (r Refill) image(ctx context.Context, m made) (Refilled, error) {
 	done := Refilled{Kind: "image", Paths: []string{m.image()}, State: intact}
 	own, err := cache.Holding(m.image())
@@ -118,20 +122,20 @@ func (r Refill) image(ctx context.Context, m made) (Refilled, error) {
 }
 
 func (r Refill) convert(ctx context.Context, own cache.Cache, path string, description []byte, name string) error {
-	image, err := source.Open(ctx, name, r.Op.Env.Getenv)
+	image, err := source.Open(ctx, name, r.Caller.Env.Getenv)
 	if err != nil {
 		return err
 	}
-	source.Notify(image, r.Op.Env.Notice)
-	r.Op.Env.Notice("putting %s into the cache again", text.Shown(name))
+	source.Notify(image, r.Caller.Env.Notice)
+	r.Caller.Env.Notice("putting %s into the cache again", text.Shown(name))
 	return errors.Join(own.Refill(ctx, path, description, image, r.Progress, func() {
-		r.Op.Env.Notice("waiting for another command, which converts the same image")
+		r.Caller.Env.Notice("waiting for another command, which converts the same image")
 	}), image.Close())
 }
 
 // BootFiles brings the kernels and RAM disks back. It goes on after an error.
 func (r Refill) BootFiles(ctx context.Context, s *spec.Spec) (all []Refilled, err error) {
-	builder, err := newResolver(r.Op)
+	builder, err := r.Caller.newResolver()
 	if err != nil {
 		return nil, err
 	}

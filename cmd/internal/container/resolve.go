@@ -10,7 +10,6 @@ import (
 	"fermata/cmd/internal/container/kernel"
 	"fermata/cmd/internal/container/plan"
 	"fermata/cmd/internal/container/site"
-	"fermata/cmd/internal/verb"
 	"fermata/coordinator/spec"
 	"fermata/internal/provenance"
 	"fermata/protocol/text"
@@ -26,15 +25,15 @@ type Resolved struct {
 }
 
 // Resolve turns the containers of a specification into ordinary guests. It converts the images that the cache lacks.
-func Resolve(ctx context.Context, op *verb.Operator, s *spec.Spec, use plan.Use) (out Resolved, err error) {
+func (c Caller) Resolve(ctx context.Context, s *spec.Spec, use plan.Use) (out Resolved, err error) {
 	if !s.HasContainers() {
 		return out, nil
 	}
-	r, err := newResolver(op)
+	r, err := c.newResolver()
 	if err != nil {
 		return out, err
 	}
-	own, err := openCache(op, r.site)
+	own, err := c.openCache(r.site)
 	if err != nil {
 		return out, err
 	}
@@ -65,23 +64,23 @@ func Resolve(ctx context.Context, op *verb.Operator, s *spec.Spec, use plan.Use)
 		out.Kernels = append(out.Kernels, k.Path)
 	}
 	if !record(s, all) {
-		op.Env.Notice("the specification has no room for all that would mend the cache after a purge")
+		c.Env.Notice("the specification has no room for all that would mend the cache after a purge")
 	}
 	return out, nil
 }
 
 // resolver reads each kernel and image once, so that all guests get the same one.
 type resolver struct {
-	op       *verb.Operator
+	caller   Caller
 	site     site.Site
 	programs initramfs.Programs
 	kernels  map[string]*kernel.Kernel // by the paths in the specification
 	images   map[string]cache.Entry
 }
 
-func newResolver(op *verb.Operator) (r *resolver, err error) {
-	r = &resolver{op: op, kernels: map[string]*kernel.Kernel{}, images: map[string]cache.Entry{}}
-	r.site, err = siteOf(op)
+func (c Caller) newResolver() (r *resolver, err error) {
+	r = &resolver{caller: c, kernels: map[string]*kernel.Kernel{}, images: map[string]cache.Entry{}}
+	r.site, err = c.site()
 	return r, err
 }
 
@@ -112,7 +111,7 @@ func (r *resolver) prepare(ctx context.Context, own cache.Cache, g *spec.Guest, 
 	}
 	image, known := r.images[g.Container.Image]
 	if !known {
-		if image, err = pull(ctx, r.op, own, g.Container.Image); err != nil {
+		if image, err = r.caller.pull(ctx, own, g.Container.Image); err != nil {
 			return b, err
 		}
 		r.images[g.Container.Image] = image

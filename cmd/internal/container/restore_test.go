@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/app"
-	"fermata/cmd/internal/container"
 	"fermata/cmd/internal/container/imagetest"
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/fault"
@@ -25,7 +24,7 @@ func TestPull_RestoresOnlyTheSameBytes(t *testing.T) {
 	restore := func(source string) error {
 		root := &cobra.Command{Use: app.Name, SilenceErrors: true, SilenceUsage: true}
 		env := &app.Env{Stdout: io.Discard, Stderr: io.Discard, Getenv: os.Getenv}
-		root.AddCommand(container.Command(&verb.Operator{Env: env}))
+		root.AddCommand(containerCommand(&verb.Operator{Env: env}))
 		root.SetArgs([]string{"container", "pull", source, "--restore", path})
 		return root.ExecuteContext(t.Context())
 	}

@@ -19,7 +19,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/app"
-	"fermata/cmd/internal/container"
 	"fermata/cmd/internal/container/imagetest"
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/mustrun"
@@ -104,7 +103,7 @@ func TestPull_ArrivesThroughAProxyThatCutsAndAcrossCommands(t *testing.T) {
 	pullInto := func(ctx context.Context, cache, source string) (digest string, _ error) {
 		var stdout bytes.Buffer
 		root := &cobra.Command{Use: app.Name, SilenceErrors: true, SilenceUsage: true}
-		root.AddCommand(container.Command(&verb.Operator{Env: &app.Env{
+		root.AddCommand(containerCommand(&verb.Operator{Env: &app.Env{
 			Stdout: &stdout, Stderr: io.Discard, Getenv: func(name string) string { return env[name] },
 		}}))
 		root.SetArgs([]string{"container", "pull", source, "--cache", cache, "-o", "json"})

@@ -19,13 +19,13 @@ import (
 	"fermata/protocol/identity"
 )
 
-// Commands returns the commands of this package.
-func Commands(op *verb.Operator) []*cobra.Command {
+// Commands returns the commands of this package. ofLab are the subcommands of "lab".
+func Commands(op *verb.Operator, ofLab ...*cobra.Command) []*cobra.Command {
 	env := op.Env
 	return append([]*cobra.Command{
 		checkable(env, newAgentCommand(env), CheckAgent),
 		checkable(env, newCoordinatorCommand(env), CheckCoordinator),
-		newLabCommand(op),
+		newLabCommand(op, ofLab),
 	}, helperCommands(env)...)
 }
 

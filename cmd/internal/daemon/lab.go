@@ -16,7 +16,7 @@ import (
 )
 
 // newLabCommand returns the command that runs a lab in the foreground.
-func newLabCommand(op *verb.Operator) *cobra.Command {
+func newLabCommand(op *verb.Operator, subcommands []*cobra.Command) *cobra.Command {
 	var (
 		env = op.Env
 		cfg lab.Config
@@ -154,6 +154,6 @@ the program etcd. A silent leader is then replaced after half of --lease.`,
 	f.Uint16Var(&webPort, "web-port", 0, "`port` of the web page (default: a free one)")
 	log.add(cmd)
 	verb.Require(cmd, "dir")
-	cmd.AddCommand(control.Commands(op)...)
+	cmd.AddCommand(subcommands...)
 	return cmd
 }

@@ -44,6 +44,9 @@ var forbidden = []arrow{
 	{from: "fermata/imageio/...", to: "fermata/protocol/...", except: "fermata/protocol/wait",
 		reason: "protocol, vmm and imageio do not know each other; imageio has its own sentinel errors, and shares only protocol/wait",
 		remedy: "return an error of package imageio and classify it in nodeagent or coordinator"},
+	{from: "fermata/cmd/internal/...", to: "fermata/cmd/internal/cluster",
+		reason: "cluster has the operator's commands, and no work that others need",
+		remedy: "move the shared code down to a library"},
 }
 
 // forTests are the packages that every test may import.
@@ -119,6 +122,34 @@ func TestImports_TestsKeepToTheArrows(t *testing.T) {
 					t.Errorf("the tests of %s must not import %s\n\twhy: %s\n\tinstead: %s, or move the test to experiments",
 						p.ImportPath, to, rule.reason, rule.remedy)
 				}
+			}
+		}
+	}
+}
+
+// TestImports_LibrariesDoNotImportCommands needs no list. The commands are the packages that the program itself
+// imports, and that import cobra. All others in cmd/internal are libraries.
+func TestImports_LibrariesDoNotImportCommands(t *testing.T) {
+	const program, below, cobra = "fermata/cmd/fermata", "fermata/cmd/internal/...", "github.com/spf13/cobra"
+	graph := imports(packages(t))
+	commandLine := []string{cobra, "github.com/spf13/pflag"}
+	for _, p := range graph[program] {
+		if within(p, below) && slices.Contains(graph[p], cobra) {
+			commandLine = append(commandLine, p)
+		}
+	}
+	if !slices.Contains(commandLine, "fermata/cmd/internal/verb") {
+		t.Fatalf("verb is not among the commands, so libraries could import it: %q", commandLine)
+	}
+	for _, p := range packages(t) {
+		if !within(p.ImportPath, below) || slices.Contains(commandLine, p.ImportPath) {
+			continue
+		}
+		for _, to := range p.Imports {
+			if slices.Contains(commandLine, to) {
+				t.Errorf("%s must not import %s\n\twhy: a library serves any caller, so it knows no flags or commands"+
+					"\n\tinstead: let the command pass values in, or move the shared code down to a library",
+					p.ImportPath, to)
 			}
 		}
 	}

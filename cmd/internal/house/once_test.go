@@ -10,10 +10,10 @@ import (
 
 // setOfClasses matches a list of classes of errors, or a line with two that may pass, or with three of any kind.
 const (
-	passingClass = `fault\.(Unavailable|Unknown|Stale|Deadline|Aborted|Busy)\b`
-	anyClass     = `(` + passingClass + `|fault\.(Invalid|NotFound|Exists|NoSpace|Mismatch|Corrupt|Denied|Internal)\b)`
-	setOfClasses = `\[\]fault\.Class\{|retryable\.Set[{(]|` + passingClass + `.*` + passingClass + `|` +
-		anyClass + `(.*` + anyClass + `){2}`
+	mayPass      = `(Unavailable|Unknown|Stale|Deadline|Aborted|Busy)\b`
+	anyClass     = `(` + mayPass + `|(Invalid|NotFound|Exists|NoSpace|Mismatch|Corrupt|Denied|Internal)\b)`
+	setOfClasses = `fault\.(Class\{|` + mayPass + `.*fault\.` + mayPass + `|` +
+		anyClass + `(.*fault\.` + anyClass + `){2})`
 )
 
 // saidOnce lists what has one implementation: the files below a folder that may match a pattern, each with its reason.
@@ -29,6 +29,7 @@ var saidOnce = []struct {
 	{"cmd/", setOfClasses, "a row of cmd/internal/retryable", map[string]string{
 		"cmd/internal/retryable/retryable.go":  "is the table",
 		"cmd/internal/private/ledger/store.go": "keeps a coordinator from repeating a write",
+		"cmd/internal/results/report.go":       "chooses the class of its own error",
 		"cmd/internal/bench/trial.go":          "tells a refused mode from a failed measurement",
 	}},
 	{"cmd/", `\.Console\(\w+`, "remote.ReadConsole", map[string]string{

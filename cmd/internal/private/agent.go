@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/rootless"
@@ -130,29 +129,23 @@ const (
 	faultProcessors = 2
 )
 
-// AgentCommand returns the command that StartAgent runs.
-func AgentCommand(env *app.Env) *cobra.Command {
-	return &cobra.Command{
-		Use: "agent", Short: "Run the agent of a job without an installation (started by its anchor)",
-		Hidden: true, Args: cobra.NoArgs,
-		RunE: func(c *cobra.Command, _ []string) error {
-			// A batch system warns all processes of a job, which needs this one for its last checkpoint.
-			env.TakeSignals(syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE)
-			var s agentSettings
-			if err := errors.Join(json.NewDecoder(env.Stdin).Decode(&s), env.DropInherited()); err != nil {
-				return fmt.Errorf("read settings: %w", err)
-			}
-			ctx, dismiss := context.WithCancel(context.WithoutCancel(c.Context()))
-			go func() { // it ends with the process
-				_, _ = io.Copy(io.Discard, env.Stdin) // an error counts as the end
-				dismiss()
-			}()
-			if err := s.run(ctx, env.Stderr); ctx.Err() == nil {
-				return err
-			}
-			return nil
-		},
+// RunAgent is the work of the command that StartAgent runs.
+func RunAgent(ctx context.Context, env *app.Env) error {
+	// A batch system warns all processes of a job, which needs this one for its last checkpoint.
+	env.TakeSignals(syscall.SIGHUP, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPIPE)
+	var s agentSettings
+	if err := errors.Join(json.NewDecoder(env.Stdin).Decode(&s), env.DropInherited()); err != nil {
+		return fmt.Errorf("read settings: %w", err)
 	}
+	ctx, dismiss := context.WithCancel(context.WithoutCancel(ctx))
+	go func() { // it ends with the process
+		_, _ = io.Copy(io.Discard, env.Stdin) // an error counts as the end
+		dismiss()
+	}()
+	if err := s.run(ctx, env.Stderr); ctx.Err() == nil {
+		return err
+	}
+	return nil
 }
 
 func (s agentSettings) run(ctx context.Context, log io.Writer) error {

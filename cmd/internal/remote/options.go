@@ -10,8 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/spf13/pflag"
-
 	"fermata/cmd/internal/setting"
 	"fermata/protocol/client"
 	"fermata/protocol/fault"
@@ -48,16 +46,6 @@ type Options struct {
 
 	// ConfigDir replaces the constant ConfigDir if it is not empty.
 	ConfigDir string
-}
-
-// AddFlags adds the flags to fs.
-func (o *Options) AddFlags(fs *pflag.FlagSet) {
-	fs.StringSliceVar(&o.Coordinator, "coordinator", nil, "coordinator `address` (env "+EnvCoordinator+")")
-	fs.StringVar(&o.Cert, "cert", "", "`file` with the operator's certificate")
-	fs.StringVar(&o.Key, "key", "", "`file` with the operator's private key")
-	fs.StringVar(&o.CA, "ca", "", "`file` with the authority's certificate")
-	fs.BoolVar(&o.Plaintext, "plaintext", false, "connect without TLS (loopback or unix socket only)")
-	fs.StringVar(&o.Lab, "lab", "", "lab `directory` (env "+EnvLab+")")
 }
 
 // Target says where the coordinators are and how to authenticate to them.

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/spf13/pflag"
 
 	"fermata/protocol/fault"
 	"fermata/protocol/identity"
@@ -82,17 +81,5 @@ func TestResolve_Refuses(t *testing.T) {
 		if fault.ClassOf(err) != fault.Invalid || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%+v: %v, want class invalid with %q", c.options, err, c.says)
 		}
-	}
-}
-
-func TestAddFlags_ReadsListsOfAddresses(t *testing.T) {
-	var o Options
-	fs := pflag.NewFlagSet("test", pflag.ContinueOnError)
-	o.AddFlags(fs)
-	if err := fs.Parse([]string{"--coordinator", "a:1,b:2", "--coordinator", "unix:/c"}); err != nil {
-		t.Fatal(err)
-	}
-	if diff := cmp.Diff([]string{"a:1", "b:2", "unix:/c"}, o.Coordinator); diff != "" {
-		t.Errorf("(-want +got)\n%s", diff)
 	}
 }

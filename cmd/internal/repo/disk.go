@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/checkpointid"
 	"fermata/cmd/internal/saveddisk"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
@@ -31,7 +32,7 @@ func newCheckpointsDiskCommand(o *operator) *cobra.Command {
 // openDisk opens the disk that args name by checkpoint, guest and disk.
 func (f *repositoryFlags) openDisk(ctx context.Context, r *repository.Repository, m *meter, args []string) (*saveddisk.Disk, view.SavedDisk, error) {
 	doc := view.SavedDisk{Checkpoint: args[0], Guest: args[1], Disk: args[2]}
-	id, err := verb.ParseCheckpoint(doc.Checkpoint)
+	id, err := checkpointid.Parse(doc.Checkpoint)
 	if err != nil {
 		return nil, doc, err
 	}
@@ -48,7 +49,7 @@ func (f *repositoryFlags) openDisk(ctx context.Context, r *repository.Repository
 
 // unlessDeleted is Repository.UnlessDeleted for a checkpoint as the user has named it.
 func unlessDeleted(r *repository.Repository, checkpoint string, err error) error {
-	id, _ := verb.ParseCheckpoint(checkpoint) // or nothing has been read
+	id, _ := checkpointid.Parse(checkpoint) // or nothing has been read
 	return r.UnlessDeleted(manifest.Round{Cluster: id.Cluster, Epoch: id.Epoch}, err)
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"fermata/cmd/internal/checkpointid"
 	"fermata/cmd/internal/config"
 	"fermata/cmd/internal/render"
 	"fermata/cmd/internal/saveddisk"
@@ -64,7 +65,7 @@ includes the base images that it carries.`,
   fermata checkpoints export demo@7 -f demo-7.fermata --with-bases`,
 		Args: verb.CheckpointID,
 		RunE: func(c *cobra.Command, args []string) error {
-			id, err := verb.ParseCheckpoint(args[0])
+			id, err := checkpointid.Parse(args[0])
 			if err != nil {
 				return err
 			}
@@ -170,7 +171,7 @@ you give with --from-key-file or --from-key-command.`,
 				}
 				doc := view.RepoCopies{Bases: view.OfImportedBases(dir.path, dir.files)}
 				doc.Add(man.Cluster, man.Epoch, report)
-				o.noteReplaced(verb.Checkpoint{Cluster: man.Cluster, Epoch: man.Epoch}, report)
+				o.noteReplaced(checkpointid.ID{Cluster: man.Cluster, Epoch: man.Epoch}, report)
 				return o.Print(doc)
 			})
 		},
@@ -196,11 +197,11 @@ that it holds a disk as a qcow2 file.`,
 		Example: "  fermata checkpoints diff demo@7 demo@8",
 		Args:    verb.Names("A", "B"),
 		RunE: func(c *cobra.Command, args []string) error {
-			a, err := verb.ParseCheckpoint(args[0])
+			a, err := checkpointid.Parse(args[0])
 			if err != nil {
 				return err
 			}
-			b, err := verb.ParseCheckpoint(args[1])
+			b, err := checkpointid.Parse(args[1])
 			if err != nil {
 				return err
 			}

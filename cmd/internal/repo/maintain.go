@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/checkpointid"
 	"fermata/cmd/internal/config"
 	"fermata/cmd/internal/verb"
 	"fermata/cmd/internal/view"
@@ -370,7 +371,7 @@ If the destination is encrypted, give its key with --to-key-file or
 				if there.ID() == r.ID() {
 					return fault.New(fault.Invalid, "--to %s is the same repository", to)
 				}
-				var ids []verb.Checkpoint
+				var ids []checkpointid.ID
 				selected := len(args) > 0 || cluster != ""
 				if selected || len(images) == 0 {
 					ids, err = checkpointsToCopy(ctx, r, args, cluster)
@@ -418,7 +419,7 @@ If the destination is encrypted, give its key with --to-key-file or
 }
 
 // noteReplaced says what is left to do after a checkpoint was stored again.
-func (o *operator) noteReplaced(id verb.Checkpoint, report transfer.CopyReport) {
+func (o *operator) noteReplaced(id checkpointid.ID, report transfer.CopyReport) {
 	if report.Replaced {
 		o.Env.Notice("%s was damaged or deleted, and has been stored again; "+
 			"if other checkpoints are damaged, fermata repo repair can use its data", id)
@@ -438,10 +439,10 @@ func imagesToCopy(ctx context.Context, r *repository.Repository) (names []string
 
 // checkpointsToCopy returns the checkpoints in ids or, if there are none, all checkpoints of
 // the cluster. An empty cluster stands for all clusters.
-func checkpointsToCopy(ctx context.Context, r *repository.Repository, ids []string, cluster string) ([]verb.Checkpoint, error) {
-	var all []verb.Checkpoint
+func checkpointsToCopy(ctx context.Context, r *repository.Repository, ids []string, cluster string) ([]checkpointid.ID, error) {
+	var all []checkpointid.ID
 	for _, id := range ids {
-		n, err := verb.ParseCheckpoint(id)
+		n, err := checkpointid.Parse(id)
 		if err != nil {
 			return nil, err
 		}
@@ -469,7 +470,7 @@ func checkpointsToCopy(ctx context.Context, r *repository.Repository, ids []stri
 			if e.Err != nil {
 				return nil, fmt.Errorf("%s@%d: %w", c, e.Epoch, e.Err)
 			}
-			all = append(all, verb.Checkpoint{Cluster: c, Epoch: e.Epoch})
+			all = append(all, checkpointid.ID{Cluster: c, Epoch: e.Epoch})
 		}
 	}
 	return all, nil

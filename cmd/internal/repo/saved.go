@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"fermata/cmd/internal/checkpointid"
 	"fermata/cmd/internal/verb"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
@@ -42,7 +43,7 @@ func (s *Saved) AddFlags(c *cobra.Command) {
 // Named reports whether a flag names the repository.
 func (s *Saved) Named() bool { return s.flags.dir != "" }
 
-func (s *Saved) open(ctx context.Context, id verb.Checkpoint) (*repository.Repository, *manifest.Manifest, error) {
+func (s *Saved) open(ctx context.Context, id checkpointid.ID) (*repository.Repository, *manifest.Manifest, error) {
 	r, err := s.flags.open(ctx, s.o)
 	if err != nil {
 		return nil, nil, err
@@ -52,7 +53,7 @@ func (s *Saved) open(ctx context.Context, id verb.Checkpoint) (*repository.Repos
 }
 
 // Spec returns the specification in a checkpoint.
-func (s *Saved) Spec(ctx context.Context, id verb.Checkpoint) ([]byte, error) {
+func (s *Saved) Spec(ctx context.Context, id checkpointid.ID) ([]byte, error) {
 	_, m, err := s.open(ctx, id)
 	if err != nil {
 		return nil, err
@@ -61,7 +62,7 @@ func (s *Saved) Spec(ctx context.Context, id verb.Checkpoint) ([]byte, error) {
 }
 
 // BootFiles returns those of a guest in a checkpoint.
-func (s *Saved) BootFiles(ctx context.Context, id verb.Checkpoint, guest string) (kernel, initrd []byte, err error) {
+func (s *Saved) BootFiles(ctx context.Context, id checkpointid.ID, guest string) (kernel, initrd []byte, err error) {
 	r, m, err := s.open(ctx, id)
 	if err != nil {
 		return nil, nil, err
@@ -93,7 +94,7 @@ func (f *repositoryFlags) explainPurge(err error, m *manifest.Manifest) error {
 	if !errors.Is(err, basefile.ErrUnusable) || unread != nil {
 		return err
 	}
-	args := []string{verb.Checkpoint{Cluster: m.Cluster, Epoch: m.Epoch}.String()}
+	args := []string{checkpointid.ID{Cluster: m.Cluster, Epoch: m.Epoch}.String()}
 	if f.dir != "" {
 		args = append(args, "--repository", f.dir)
 	}

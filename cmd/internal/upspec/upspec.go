@@ -1,4 +1,4 @@
-// Package upspec turns the flags of "fermata up", and those of a job with a container, into a specification.
+// Package upspec turns a file, the flags of "fermata up", or those of a job with a container into a specification.
 package upspec
 
 import (
@@ -10,7 +10,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
 	"fermata/cmd/internal/app"
@@ -20,38 +19,17 @@ import (
 	"fermata/protocol/typed"
 )
 
-// Flags holds the flags that describe a cluster.
+// Flags holds the values of the flags that describe a cluster.
 type Flags struct {
-	image, memory, diskSize, firmware, accel, cpu string
-	count, vcpus                                  int
-	user, userData                                string
-	sshKeys                                       []string
-	nat                                           bool
+	Image, Container, App                  string
+	Memory, DiskSize, Firmware, Accel, CPU string
+	Count, VCPUs                           int
+	User, UserData                         string
+	UserGiven                              bool // User is not the default
+	SSHKeys                                []string
+	NAT                                    bool
 
-	flags          *pflag.FlagSet
-	container, app string
-	command        []string // for the container; nil: none
-}
-
-// Define returns the flags whose values f receives.
-func (f *Flags) Define() *pflag.FlagSet {
-	set := pflag.NewFlagSet("", pflag.ContinueOnError)
-	f.flags = set
-	set.StringVar(&f.image, "image", "", "`name` of the base image")
-	set.StringVar(&f.container, "container", "", "`source` of a container's image")
-	set.StringVar(&f.app, "app", "", "`name` of the app to run, in a SIF")
-	set.IntVar(&f.count, "count", 1, "number of guests")
-	set.StringVar(&f.memory, "memory", "1GiB", "`size` of each guest's memory")
-	set.IntVar(&f.vcpus, "vcpus", 1, "processors of each guest")
-	set.StringVar(&f.cpu, "cpu", "", "CPU `model` of QEMU, or host")
-	set.StringVar(&f.diskSize, "disk-size", "", "`size` of each disk (default: the image's)")
-	set.StringVar(&f.firmware, "firmware", "auto", "auto, bios or uefi")
-	set.StringVar(&f.accel, "accel", "auto", "auto, kvm or tcg")
-	set.StringVar(&f.user, "user", "root", "`name` of the user who logs in")
-	set.StringArrayVar(&f.sshKeys, "ssh-key", nil, "`file` with public keys (repeatable)")
-	set.StringVar(&f.userData, "user-data", "", "`file` with user data for cloud-init")
-	set.BoolVar(&f.nat, "nat", false, "let the guests reach the outside")
-	return set
+	command []string // for the container; nil: none
 }
 
 // These types are the specification that the flags stand for.
@@ -87,11 +65,11 @@ type (
 )
 
 // HasImage reports whether --image or --container was given, without which the flags describe nothing.
-func (f *Flags) HasImage() bool { return f.image != "" || f.container != "" }
+func (f *Flags) HasImage() bool { return f.Image != "" || f.Container != "" }
 
 // TakeCommand keeps the arguments from dash on as the command of a container, and returns the others.
 func (f *Flags) TakeCommand(args []string, dash int) []string {
-	if dash < 0 || f.container == "" {
+	if dash < 0 || f.Container == "" {
 		return args
 	}
 	f.command = args[dash:]
@@ -100,48 +78,48 @@ func (f *Flags) TakeCommand(args []string, dash int) []string {
 
 // Spec returns the specification of the cluster.
 func (f *Flags) Spec(cluster string) (*spec.Spec, error) {
-	if f.image != "" && f.container != "" {
+	if f.Image != "" && f.Container != "" {
 		return nil, app.Usagef("--image cannot be combined with --container")
 	}
-	if f.app != "" && f.container == "" {
+	if f.App != "" && f.Container == "" {
 		return nil, app.Usagef("--app needs --container")
 	}
-	if err := checkCPU(f.cpu); err != nil {
+	if err := checkCPU(f.CPU); err != nil {
 		return nil, err
 	}
 	seed, err := f.cloudInit()
 	if err != nil {
 		return nil, err
 	}
-	lan := upNetwork{Name: "lan", Gateway: map[string]bool{"nat": f.nat}}
-	if f.nat {
+	lan := upNetwork{Name: "lan", Gateway: map[string]bool{"nat": f.NAT}}
+	if f.NAT {
 		lan.Outside = "allow"
 	}
 	guests := upGuests{
-		Prefix: "g", Count: f.count, Memory: f.memory, VCPUs: f.vcpus, CPU: f.cpu, Accel: f.accel, Firmware: f.firmware,
+		Prefix: "g", Count: f.Count, Memory: f.Memory, VCPUs: f.VCPUs, CPU: f.CPU, Accel: f.Accel, Firmware: f.Firmware,
 		NICs: []map[string]string{{"network": lan.Name}}, CloudInit: seed,
 	}
-	if f.container == "" {
-		guests.Disks = []upDisk{{Name: "root", Image: f.image, Size: f.diskSize}}
+	if f.Container == "" {
+		guests.Disks = []upDisk{{Name: "root", Image: f.Image, Size: f.DiskSize}}
 	} else {
-		guests.Container = &upContainer{Image: anyImage, Disk: f.diskSize, App: f.app}
+		guests.Container = &upContainer{Image: anyImage, Disk: f.DiskSize, App: f.App}
 		guests.CloudInit.User = "root"
 	}
 	text, err := yaml.Marshal(upSpec{Name: cluster, Networks: []upNetwork{lan}, Guests: []upGuests{guests}})
 	if err != nil {
 		return nil, err
 	}
-	if f.container == "" {
+	if f.Container == "" {
 		s, _, err := spec.Sent(text)
 		return s, inFlags(err)
 	}
-	s, err := withContainer(text, f.container, nil)
+	s, err := withContainer(text, f.Container, nil)
 	if err != nil {
 		return nil, err
 	}
 	c := s.Guests[0].Container // which all guests share
-	if f.flags.Changed("user") {
-		c.User = f.user
+	if f.UserGiven {
+		c.User = f.User
 	}
 	if c.Command = f.command; f.command != nil && (len(f.command) == 0 || f.command[0] == "") {
 		return nil, app.Usagef("COMMAND is missing after --")
@@ -186,16 +164,16 @@ func flagOf(path string) string {
 }
 
 func (f *Flags) cloudInit() (c spec.CloudInit, err error) {
-	c.User = f.user
-	if f.userData != "" {
-		if c.UserData, err = readText("--user-data", f.userData); err != nil {
+	c.User = f.User
+	if f.UserData != "" {
+		if c.UserData, err = readText("--user-data", f.UserData); err != nil {
 			return c, err
 		}
 		if err := userdata.CheckHostKey(c.UserData); err != nil {
 			return c, app.Usagef("--user-data: %w", err)
 		}
 	}
-	for _, file := range f.sshKeys {
+	for _, file := range f.SSHKeys {
 		text, err := readText("--ssh-key", file)
 		if err != nil {
 			return c, err

@@ -2,12 +2,11 @@ package verb
 
 import (
 	"fmt"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/checkpointid"
 )
 
 // Names accepts exactly one argument for each name in wanted. The last one is optional if
@@ -42,34 +41,9 @@ func CheckpointID(c *cobra.Command, args []string) error {
 // CheckpointIDs accepts any number of checkpoint IDs.
 func CheckpointIDs(c *cobra.Command, args []string) error {
 	for _, id := range args {
-		if _, err := ParseCheckpoint(id); err != nil {
+		if _, err := checkpointid.Parse(id); err != nil {
 			return fmt.Errorf("%s: %w", c.CommandPath(), err)
 		}
 	}
 	return nil
-}
-
-// Checkpoint is a parsed checkpoint ID.
-type Checkpoint struct {
-	Cluster string
-	Epoch   uint64
-}
-
-// String returns the ID.
-func (c Checkpoint) String() string { return fmt.Sprintf("%s@%d", c.Cluster, c.Epoch) }
-
-// ParseCheckpoint parses a checkpoint ID of the form CLUSTER@EPOCH.
-func ParseCheckpoint(id string) (Checkpoint, error) {
-	cluster, epoch, found := strings.Cut(id, "@")
-	n, ok := ParseEpoch(epoch)
-	if !found || cluster == "" || cluster[0] == '-' || !ok {
-		return Checkpoint{}, app.Usagef("checkpoint %q: want CLUSTER@EPOCH, such as demo@7", id)
-	}
-	return Checkpoint{cluster, n}, nil
-}
-
-// ParseEpoch parses an epoch: a positive decimal number without a sign or leading zeros.
-func ParseEpoch(s string) (epoch uint64, ok bool) {
-	n, err := strconv.ParseUint(s, 10, 64)
-	return n, err == nil && n > 0 && strconv.FormatUint(n, 10) == s
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/progress"
@@ -21,6 +22,17 @@ type Operator struct {
 	Remote   remote.Options
 	Format   render.Format
 	Progress progress.Mode
+}
+
+// Connects adds the flags that name the coordinator and the certificate.
+func (o *Operator) Connects(fs *pflag.FlagSet) {
+	r := &o.Remote
+	fs.StringSliceVar(&r.Coordinator, "coordinator", nil, "coordinator `address` (env "+remote.EnvCoordinator+")")
+	fs.StringVar(&r.Cert, "cert", "", "`file` with the operator's certificate")
+	fs.StringVar(&r.Key, "key", "", "`file` with the operator's private key")
+	fs.StringVar(&r.CA, "ca", "", "`file` with the authority's certificate")
+	fs.BoolVar(&r.Plaintext, "plaintext", false, "connect without TLS (loopback or unix socket only)")
+	fs.StringVar(&r.Lab, "lab", "", "lab `directory` (env "+remote.EnvLab+")")
 }
 
 // Reads adds the flag --output to a command that prints a document, and returns the command.

@@ -18,7 +18,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"fermata/cmd/internal/verb"
+	"fermata/cmd/internal/checkpointid"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
 	"fermata/protocol/typed"
@@ -161,7 +161,7 @@ func BaseName(path string) string {
 }
 
 func parseCheckpoint(s string) (string, error) {
-	id, err := verb.ParseCheckpoint(strings.TrimSpace(s))
+	id, err := checkpointid.Parse(strings.TrimSpace(s))
 	return id.String(), err
 }
 

@@ -34,8 +34,8 @@ func Batch(environ []string) surroundings.Surroundings {
 
 // Options are the flags of "apptainer exec" that concern the surroundings. All are optional.
 type Options struct {
-	Env      []string // each --env as it was typed
-	EnvFiles []string // --env-file; later ones win
+	Env      surroundings.Variables // of --env
+	EnvFiles []string               // --env-file; later ones win
 	CleanEnv bool
 	Dir      string // --pwd; empty: the present directory
 	// Notice reports what the capture ignores.

@@ -40,6 +40,7 @@ func TestApptainer_ChoosesVariables(t *testing.T) {
 		file(t, "# comment\nF1='a b'\nexport F2=$OWN-$F1\nF3='$IMAGE'\nTERM=t\nHOME=/no\nBOTH=file\nLIST=(a b)\nA=file"),
 		file(t, "F1=second"),
 	}
+	typed := variables{"B": "1", "BOTH": "flag", "D": "1,2", "E": "", "HOME": "/x"}
 	only(t, variables{
 		"OWN": "h", "TERM": "t", "LANG": "de", "BASH_FUNC_m%%": "() { x\n}", "PATH": "/p", "LD_LIBRARY_PATH": "/l",
 		"HOME": "/h", "APPTAINER_BIND": "/b", "APPTAINERENV_A": "a", "APPTAINERENV_S": "new", "SINGULARITYENV_S": "old",
@@ -55,7 +56,7 @@ func TestApptainer_ChoosesVariables(t *testing.T) {
 			variables{"A": "a", "S": "new", "APPEND_PATH": "/end"},
 		},
 		{
-			capture.Options{CleanEnv: true, EnvFiles: files, Env: []string{"B=1,BOTH=flag", "D=1,2", "E=", "HOME=/x"}},
+			capture.Options{CleanEnv: true, EnvFiles: files, Env: typed},
 			variables{"TERM": "t", "LANG": "C"},
 			variables{
 				"A": "file", "S": "new", "APPEND_PATH": "/end", "F1": "second", "F2": "h-a b", "F3": "$IMAGE", "TERM": "t",
@@ -72,7 +73,7 @@ func TestApptainer_ChoosesVariables(t *testing.T) {
 
 func TestApptainer_RefusesWhatWouldBeLost(t *testing.T) {
 	for _, o := range []capture.Options{
-		{Env: []string{"NAME"}}, {Env: []string{"a-b=1"}}, {EnvFiles: []string{t.TempDir() + "/none"}},
+		{Env: variables{"a-b": "1"}}, {EnvFiles: []string{t.TempDir() + "/none"}},
 		{EnvFiles: []string{file(t, "A=$(hostname); B=1")}}, {EnvFiles: []string{file(t, "A=a b")}},
 		{EnvFiles: []string{file(t, "A='")}},
 	} {

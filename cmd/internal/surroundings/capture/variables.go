@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/pflag"
 	"mvdan.cc/sh/v3/expand"
 	"mvdan.cc/sh/v3/interp"
 	"mvdan.cc/sh/v3/syntax"
@@ -62,15 +61,7 @@ func (o Options) overrides(ctx context.Context, environ []string) (surroundings.
 		maps.Copy(fromFiles, set)
 	}
 	maps.Copy(all, fromFiles)
-
-	flags := pflag.NewFlagSet("", pflag.ContinueOnError) // Apptainer's rules for commas and quotes are pflag's
-	typed := flags.StringToString("env", nil, "")
-	for _, word := range o.Env {
-		if err := flags.Lookup("env").Value.Set(word); err != nil {
-			return nil, fault.Wrap(fault.Invalid, err, "--env %q", word)
-		}
-	}
-	maps.Copy(all, *typed)
+	maps.Copy(all, o.Env)
 
 	for name := range all {
 		if !syntax.ValidName(name) {

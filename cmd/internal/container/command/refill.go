@@ -1,4 +1,4 @@
-package container
+package command
 
 import (
 	"context"
@@ -12,8 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/checkpointid"
+	"fermata/cmd/internal/container"
 	"fermata/cmd/internal/container/cache"
-	"fermata/cmd/internal/container/source"
 	"fermata/cmd/internal/progress"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/render"
@@ -48,13 +49,12 @@ type Repository interface {
 	// AddFlags adds those that say where it is, and Named reports whether one does.
 	AddFlags(*cobra.Command)
 	Named() bool
-	Spec(context.Context, verb.Checkpoint) ([]byte, error)
-	BootFiles(ctx context.Context, id verb.Checkpoint, guest string) (kernel, initrd []byte, err error)
+	Spec(context.Context, checkpointid.ID) ([]byte, error)
+	BootFiles(ctx context.Context, id checkpointid.ID, guest string) (kernel, initrd []byte, err error)
 }
 
-// RefillCommand returns the subcommand "refill".
-func RefillCommand(op *verb.Operator, repository Repository) *cobra.Command {
-	r := Refill{Op: op}
+func newRefillCommand(op *verb.Operator, repository Repository) *cobra.Command {
+	var from []string
 	c := &cobra.Command{
 		Use:   "refill CLUSTER[@EPOCH]",
 		Short: "Bring back what a purge has taken from the cache",
@@ -63,21 +63,21 @@ func RefillCommand(op *verb.Operator, repository Repository) *cobra.Command {
   fermata container refill sim@7 --from /archive/solver.sif`,
 		Args: verb.Names("CLUSTER"),
 		RunE: func(c *cobra.Command, args []string) (err error) {
-			t := target{op: op, repository: repository, id: verb.Checkpoint{Cluster: args[0]}}
+			t := target{op: op, repository: repository, id: checkpointid.ID{Cluster: args[0]}}
 			if strings.Contains(args[0], "@") {
-				if t.id, err = verb.ParseCheckpoint(args[0]); err != nil {
+				if t.id, err = checkpointid.Parse(args[0]); err != nil {
 					return err
 				}
 			}
 			op.Env.OnInterrupt("what is back stays; repeat the command for the rest")
-			all, err := t.refill(c.Context(), r)
+			all, err := t.refill(c.Context(), container.Refill{Caller: callerOf(op), From: from})
 			if err != nil {
 				return verb.Attempt("refill the cache for "+text.Shown(args[0]), app.Cause(c.Context(), err))
 			}
 			return op.Print(refilled{all})
 		},
 	}
-	c.Flags().StringArrayVar(&r.From, "from", nil, "`SOURCE` of an image (repeatable)")
+	c.Flags().StringArrayVar(&from, "from", nil, "`SOURCE` of an image (repeatable)")
 	repository.AddFlags(c)
 	return op.Follows(c)
 }
@@ -91,8 +91,9 @@ func restore(ctx context.Context, op *verb.Operator, name, path string) error {
 	if err != nil {
 		return err
 	}
-	r, back := Refill{Op: op, From: []string{name}, Progress: onto(display)}, op.Env.RedirectNotices(display)
-	done, err := r.image(ctx, made{Guest: spec.Guest{Disks: []spec.Disk{{Path: path}}}})
+	r := container.Refill{Caller: callerOf(op), From: []string{name}, Progress: container.Onto(display)}
+	back := op.Env.RedirectNotices(display)
+	done, err := r.Image(ctx, path)
 	if err == nil {
 		display.Done()
 	}
@@ -100,23 +101,17 @@ func restore(ctx context.Context, op *verb.Operator, name, path string) error {
 	if display.Close(); err != nil {
 		return verb.Attempt("restore "+text.Shown(path), app.Cause(ctx, err))
 	}
-	return op.Print(refilled{[]Refilled{done}})
-}
-
-func onto(display progress.Display) source.Progress {
-	return func(step string, done, total int64) {
-		display.Event(&api.Event{Step: step, DoneBytes: uint64(done), TotalBytes: uint64(total)})
-	}
+	return op.Print(refilled{[]container.Refilled{done}})
 }
 
 // target is what the user has named.
 type target struct {
 	op         *verb.Operator
 	repository Repository
-	id         verb.Checkpoint // without an epoch: the cluster
+	id         checkpointid.ID // without an epoch: the cluster
 }
 
-func (t target) refill(ctx context.Context, r Refill) ([]Refilled, error) {
+func (t target) refill(ctx context.Context, r container.Refill) ([]container.Refilled, error) {
 	written, err := t.spec(ctx)
 	if err != nil {
 		return nil, err
@@ -131,7 +126,7 @@ func (t target) refill(ctx context.Context, r Refill) ([]Refilled, error) {
 	}
 	defer display.Close()
 	defer t.op.Env.RedirectNotices(display)()
-	r.Saved, r.Progress = t.bootFiles, onto(display)
+	r.Saved, r.Progress = t.bootFiles, container.Onto(display)
 	images, err := r.Images(ctx, s)
 	if err != nil {
 		return nil, err
@@ -172,7 +167,7 @@ func (t target) clusterSpec(ctx context.Context) (written []byte, err error) {
 	return written, err
 }
 
-func (t target) specOf(ctx context.Context, id verb.Checkpoint) ([]byte, error) {
+func (t target) specOf(ctx context.Context, id checkpointid.ID) ([]byte, error) {
 	if t.repository.Named() {
 		return t.repository.Spec(ctx, id)
 	}
@@ -198,7 +193,7 @@ func (t target) specOf(ctx context.Context, id verb.Checkpoint) ([]byte, error) 
 }
 
 // checkpoint returns the one that is named, or else the newest in the repository.
-func (t target) checkpoint(ctx context.Context) (verb.Checkpoint, error) {
+func (t target) checkpoint(ctx context.Context) (checkpointid.ID, error) {
 	id := t.id
 	if id.Epoch != 0 {
 		return id, nil
@@ -228,7 +223,7 @@ func (t target) bootFiles(ctx context.Context, guest string) (content cache.Boot
 
 // refilled is the output of "container refill".
 type refilled struct {
-	Files []Refilled `json:"files"`
+	Files []container.Refilled `json:"files"`
 }
 
 // WriteTable implements render.Document.

@@ -1,7 +1,6 @@
-package cluster
+package upspec
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -10,16 +9,13 @@ import (
 	"path/filepath"
 
 	"fermata/cmd/internal/app"
-	"fermata/cmd/internal/container"
-	"fermata/cmd/internal/container/plan"
-	"fermata/cmd/internal/lab/control"
 	"fermata/coordinator/spec"
 	"fermata/protocol/fault"
 	"fermata/protocol/typed"
 )
 
-// ReadSpec reads and checks a specification. allocation is that of a batch job, or nil.
-func ReadSpec(env *app.Env, file string, allocation func() spec.Allocation) (_ *spec.Spec, err error) {
+// Read reads and checks a specification. allocation is that of a batch job, or nil.
+func Read(env *app.Env, file string, allocation func() spec.Allocation) (_ *spec.Spec, err error) {
 	in, dir := io.NopCloser(env.Stdin), "."
 	shown := "standard input"
 	if file != "-" {
@@ -48,17 +44,6 @@ func ReadSpec(env *app.Env, file string, allocation func() spec.Allocation) (_ *
 		env.Notice("%s", notice)
 	}
 	return s, nil
-}
-
-// toSend returns the canonical form of an operator's specification, in which containers have become guests.
-func (o *operator) toSend(ctx context.Context, s *spec.Spec) ([]byte, error) {
-	if err := control.Fit(o.Operator, s); err != nil {
-		return nil, err
-	}
-	if _, err := container.Resolve(ctx, o.Operator, s, plan.Service); err != nil {
-		return nil, app.Cause(ctx, err)
-	}
-	return s.Encode()
 }
 
 // specError turns the problems of a specification into an error. If there are several, it
