@@ -1,0 +1,119 @@
+package life
+
+import (
+	"errors"
+	"time"
+
+	"fermata/protocol/fault"
+)
+
+// Rung is a kind of checkpoint with which a cluster is saved before its guests end. The zero value is the best: a final
+// one, in the repository.
+type Rung struct {
+	Ordinary  bool // the guests run on after the cut, which may succeed where a barrier has not
+	Transient bool // it goes to the tiers of nodes that stay
+}
+
+// Outlook is what is known about the time for saving a cluster. The zero value says that there is no deadline.
+type Outlook struct {
+	Left   time.Duration // until the deadline
+	Stable time.Duration // that a checkpoint in the repository rarely exceeds
+	Tiers  bool          // they can take a checkpoint that outlasts the leaving nodes
+	Tier   time.Duration // that such a checkpoint takes; 0: unknown
+}
+
+// Ladder chooses one rung after the other for one cluster:
+//
+//   - It begins with the repository, unless only the tiers seem fast enough.
+//   - After a failure, the repository and the tiers take turns.
+//   - An ordinary checkpoint replaces a final one that has exceeded a time limit of its own, such as the pause budget.
+//
+// Without a deadline, only the last rule leads to a further try: the guests can stay where they are, and an operator
+// reads the error.
+type Ladder struct {
+	Hurried bool // there is a deadline
+
+	rung     Rung
+	failures int
+}
+
+// maxFailures bounds the checkpoints that fail. A shutdown should not wait for a hopeless rescue.
+const maxFailures = 4
+
+// Next returns the rung to try. It may be called again if that try had to wait for its turn.
+func (l *Ladder) Next(o Outlook) Rung {
+	next := l.rung
+	if next.Transient = o.Tiers && !l.rung.Transient; l.failures == 0 {
+		next.Transient = o.Tiers && o.Stable > o.Left/2
+	}
+	return next
+}
+
+// ErrOvertaken ends a checkpoint in the repository, because only the tiers can still be in time.
+var ErrOvertaken = errors.New("the repository is too slow, so the tiers take over")
+
+// Overtakes reports whether a try in progress is given up for the tiers. began is the outlook with which it began.
+// The first try in the repository gets half of the time in any case, because its speed shows only after a while.
+func (l *Ladder) Overtakes(try Rung, began Outlook, left time.Duration, f Flight) bool {
+	now := began
+	now.Left = left
+	return began.Tiers && !try.Transient && l.failures == 0 && left < began.Left/2 && !now.Spares(f)
+}
+
+// Failed notes that a try has failed before it ended any guest. It reports whether another follows, and the pause
+// before that.
+func (l *Ladder) Failed(tried Rung, err error, left time.Duration) (pause time.Duration, again bool) {
+	class := fault.ClassOf(err)
+	limited := class == fault.Deadline && !errors.Is(err, ErrOvertaken)
+	switch {
+	case !l.Hurried:
+		l.rung.Ordinary = true
+		return 0, limited && !tried.Ordinary
+	case class == fault.Busy: // no round has begun
+		return 0, true
+	case left <= 0, class == fault.Invalid && !tried.Transient:
+		return 0, false
+	}
+	l.rung = Rung{Ordinary: tried.Ordinary || limited, Transient: tried.Transient}
+	l.failures++
+	return min(time.Duration(l.failures-1)*2*time.Second, left/10), l.failures < maxFailures
+}
+
+// Flight is a checkpoint in progress. The zero value says that there is none.
+type Flight struct {
+	Elapsed time.Duration
+	Rest    time.Duration // that it is expected to need
+}
+
+// Expecting returns the outlook with the evidence of a stable checkpoint in progress. The guests may have become
+// busier, or the repository slower, than the estimates know. A new checkpoint has to store at least as much.
+func (o Outlook) Expecting(f Flight) Outlook {
+	o.Stable = max(o.Stable, (f.Elapsed+f.Rest)*5/4)
+	return o
+}
+
+// need returns how long the fastest new checkpoint takes.
+func (o Outlook) need() time.Duration {
+	if o.Tiers {
+		return min(o.Stable, o.Tier)
+	}
+	return o.Stable
+}
+
+// hardlyBegun is the age up to which a checkpoint has no lead over a new one. Without it, automatic checkpoints that
+// follow each other at once would keep a rescue waiting.
+const hardlyBegun = 500 * time.Millisecond
+
+// Spares reports whether a checkpoint in progress is allowed to go on, instead of being aborted for a new one. A rescue
+// never gives up something that would have saved more than it can. So it aborts only if the new checkpoint is expected
+// to fit now, but no longer after the end of the other.
+func (o Outlook) Spares(f Flight) bool {
+	need := o.Expecting(f).need()
+	switch {
+	case f.Elapsed < hardlyBegun:
+		return false
+	case need > o.Left, f.Rest+need <= o.Left:
+		return true
+	}
+	return f.Rest < need/4 // so little is not worth the risk that the new one fails
+}
