@@ -12,6 +12,7 @@
 // packages below together. These do the work:
 //
 //	term         the time of one leader: fenced writes, and one operation for each cluster
+//	claim        holds a cluster for a series of operations, or until an operator needs it
 //	duty         repeats the periodic work of a term, and knows its last success
 //	operation    starts, stops, checkpoints and restarts clusters; a successor can finish each
 //	incarnate    replaces the guests of a cluster by those of a plan, for a start or restart
@@ -32,6 +33,8 @@
 //
 // These decide, without I/O, as round.Lead in protocol/round does for a round:
 //
+//	life         the state of a cluster, the events that change it, and how to save it in a hurry
+//	pace         how long a checkpoint in progress still needs
 //	spec         the specification of a cluster
 //	assign       which nodes can run its guests
 //	placement    the choice among these nodes

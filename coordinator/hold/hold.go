@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fermata/coordinator/archive"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
@@ -48,10 +49,10 @@ func (h Holds) needed(ctx context.Context, cluster string, epoch uint64, lazyMem
 	if err == nil && c.Since == epoch && !lazyMemory && !hasDisks(c) {
 		return false
 	}
-	if c.State == api.ClusterState_CLUSTER_STATE_STARTING && c.Since != epoch {
+	if life.Of(c) == life.Starting && c.Since != epoch {
 		return true // a rollback that fails early returns to the incarnation before
 	}
-	current := err == nil && c.Since == epoch && c.State != api.ClusterState_CLUSTER_STATE_STOPPED
+	current := err == nil && c.Since == epoch && life.MayHaveGuests(c)
 	var seen inventory.Nodes
 	if err == nil {
 		seen, err = h.Nodes.InventoryOf(ctx, h.Nodes.NodesOf(c))
@@ -112,7 +113,7 @@ func (h Holds) Adopt(ctx context.Context) error {
 	return h.Term.Surely(ctx, func(ctx context.Context) error {
 		clusters, err := h.Store.Clusters(ctx)
 		for _, c := range clusters {
-			if c.Since != 0 && c.State != api.ClusterState_CLUSTER_STATE_STARTING && (hasDisks(c) || c.ShouldRun()) {
+			if c.Since != 0 && life.Of(c) != life.Starting && (hasDisks(c) || c.ShouldRun()) {
 				h.watch(c.Name, c.Since)
 			}
 		}

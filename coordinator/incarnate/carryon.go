@@ -76,7 +76,7 @@ func standingOf(s inventory.Nodes, c store.Cluster, epoch uint64) (now standing,
 // Resume takes over what another leader has stored for the operation.
 func (r *Raise) Resume(op store.Operation, in Intent) {
 	r.phase, r.op, r.before, r.incarnation = Recorded, op.ID, in.Before, r.Incarnation(op.Cluster, in.Epoch)
-	if in.Touched {
+	if r.unreleased = !in.Touched; in.Touched {
 		r.phase = Touched
 	}
 	r.lazy = r.MayBeLazy()

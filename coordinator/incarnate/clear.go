@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"fermata/coordinator/deploy"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
@@ -79,7 +80,7 @@ func (r *Raise) noteUnreachable(before store.Cluster) {
 			continue
 		}
 		var names []string
-		if before.State != api.ClusterState_CLUSTER_STATE_STOPPED {
+		if life.MayHaveGuests(before) {
 			names = before.GuestsOn(v.Info.GetName())
 		}
 		for _, g := range v.Info.GetGuests() { // as last registered

@@ -2,14 +2,11 @@ package incarnate
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 
-	"fermata/coordinator/deploy"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
-	"fermata/coordinator/store"
 	"fermata/coordinator/term"
-	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
 
@@ -64,7 +61,7 @@ func (r *Raise) Fail(cause error) error {
 		return fault.Wrap(fault.Unknown, errors.Join(term.ErrDeposed, cause), "")
 	case !r.Irrevocable():
 		r.Logger.Warn("operation failed before it changed any guest", "cluster", r.Into, "operation", r.op, "reason", cause)
-		return errors.Join(cause, r.Term.End(r.Into, r.op, r.before.restore))
+		return errors.Join(cause, r.Term.End(r.Into, r.op, life.Change(life.UndoRaise(*r.before))))
 	default:
 		return r.tearDown(cause)
 	}
@@ -74,24 +71,16 @@ func (r *Raise) Fail(cause error) error {
 // term lasts, even if the caller has gone.
 func (r *Raise) tearDown(cause error) error {
 	r.Logger.Warn("start or restart failed, ending its guests", "cluster", r.Into, "epoch", r.Epoch(), "reason", cause)
-	state, reason := api.ClusterState_CLUSTER_STATE_STOPPED, cause.Error()
 	asked := inventory.Places(r.mayHaveGuests())
 	failures := r.Deployer.DestroyEach(r.Term.Context(), r.incarnation, asked)
-	hasConfirmed := func(node string) bool {
-		i := slices.IndexFunc(asked, func(n deploy.Node) bool { return n.Name == node })
-		return i >= 0 && failures[i] == nil
-	}
 	destroyErr := errors.Join(failures...)
-	if destroyErr != nil {
-		state = api.ClusterState_CLUSTER_STATE_BROKEN
-		reason = fmt.Sprintf("%s; ending the guests also failed: %s", cause, destroyErr)
-	}
-	err := r.Term.End(r.Into, r.op, func(c *store.Cluster) error {
-		if !r.unreleased {
-			c.NoteUnended(slices.DeleteFunc(c.AssignedNodes(), hasConfirmed))
+	end := life.FailRaise{Cause: cause, Unended: destroyErr, Ran: !r.unreleased}
+	for i, node := range asked {
+		if failures[i] == nil {
+			end.Confirmed = append(end.Confirmed, node.Name)
 		}
-		return store.Settle(state, reason)(c)
-	})
+	}
+	err := r.Term.End(r.Into, r.op, life.Change(end))
 	if destroyErr != nil || err != nil {
 		// The class stays that of the cause.
 		return fault.Wrap(fault.ClassOf(cause), errors.Join(cause, destroyErr, err), "")

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -46,7 +47,7 @@ func (r *Raise) CheckFenceable(ctx context.Context) error {
 // of their nodes that is lost.
 func (r *Raise) fenceByCommand(ctx context.Context, c store.Cluster) error {
 	r.replaced.fencing = max(r.replaced.fencing, c.Fencing, c.Replaced)
-	if c.State != api.ClusterState_CLUSTER_STATE_STOPPED {
+	if life.MayHaveGuests(c) {
 		r.replaced.hosts = slices.AppendSeq(r.replaced.hosts, maps.Values(c.Assignments))
 	}
 	if r.replaced.fencing == fencing.Off || len(r.FenceCommand.Args) == 0 {

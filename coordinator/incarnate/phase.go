@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
@@ -71,17 +72,8 @@ type Former struct {
 }
 
 func formerOf(c store.Cluster) *Former {
-	return &Former{
-		State: c.State, Reason: c.Reason, Assignments: c.Assignments, Since: c.Since,
-		Fencing: c.Fencing, Lineage: c.Lineage, Reliability: c.Reliability,
-	}
-}
-
-// restore resets the changed fields of the cluster's record.
-func (f *Former) restore(c *store.Cluster) error {
-	c.State, c.Reason, c.Assignments, c.Since = f.State, f.Reason, f.Assignments, f.Since
-	c.Fencing, c.Lineage, c.Reliability = f.Fencing, f.Lineage, f.Reliability
-	return nil
+	f := Former(life.Undoing(c))
+	return &f
 }
 
 // record stores what the latest attempt is about to do.
@@ -129,8 +121,7 @@ func (r *Raise) replace(c *store.Cluster, plan Plan) (err error) {
 	} else {
 		next.Branched = plan.From.String()
 	}
-	c.Replace(next, r.Clock.Now())
-	return nil
+	return life.Change(life.BeginRaise{Next: next, Ran: !r.unreleased, At: r.Clock.Now()})(c)
 }
 
 // branches reports whether the guests of a plan come from a checkpoint of another cluster.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"fermata/coordinator/deploy"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
-	"fermata/coordinator/store"
 	"fermata/imageio/manifest"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
@@ -38,7 +38,7 @@ type Raise struct {
 	checked     manifest.Round     // checkpoint of the latest plan that has passed Check
 	replaced    replaced
 	lazy        bool // guests of the latest attempt may have lazy memory
-	unreleased  bool // it is certain that no guest of any attempt has run
+	unreleased  bool // it is certain that no guest of the latest attempt has run
 	made        time.Time
 	steps       *timeline.Timeline // set by follow
 }
@@ -196,6 +196,7 @@ func (r *Raise) begin(ctx context.Context, plan Plan) error {
 	if err := r.record(ctx, plan); err != nil {
 		return err
 	}
+	r.unreleased = true
 	if err := r.refuseCordoned(ctx, plan); err != nil {
 		return err
 	}
@@ -268,13 +269,8 @@ func (r *Raise) Succeed() error {
 	if err := failpoint.Inject(r.Term.Context(), failpoint.CoordinatorBeforeEnd); err != nil {
 		return err
 	}
-	return r.Term.End(r.Into, r.op, func(c *store.Cluster) error {
-		if c.Raised(r.Automatic, r.Clock.Now()); r.FallsBack {
-			c.Tier.Ledger = c.Tier.Recovered()
-		}
-		c.Completed = c.Completed.With(store.Completion{ID: r.op, Checkpoint: c.Lineage.Origin})
-		return store.Settle(api.ClusterState_CLUSTER_STATE_RUNNING, "")(c)
-	})
+	end := life.FinishRaise{Operation: r.op, Automatic: r.Automatic, FallsBack: r.FallsBack, At: r.Clock.Now()}
+	return r.Term.End(r.Into, r.op, life.Change(end))
 }
 
 // Warn reports a problem that does not stop the operation. The operator sees it at once, and

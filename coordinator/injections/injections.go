@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/nodeconn"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/status"
@@ -82,7 +83,7 @@ func (in *Injector) begin(ctx context.Context, whole *api.Injection, dryRun bool
 	if err != nil {
 		return nil, err
 	}
-	if inc.State != api.ClusterState_CLUSTER_STATE_RUNNING {
+	if !life.Of(inc.Cluster).Up() {
 		return nil, fault.New(fault.Invalid, "cluster %s is %s, not running", inc.Name, status.Word(inc.State))
 	}
 	parts, err := inc.split(whole.GetFault())
@@ -199,7 +200,7 @@ func (in *Injector) incarnationOf(ctx context.Context, cluster string) (inc inca
 	if inc.Cluster, err = in.cfg.Store.Cluster(ctx, cluster); err != nil {
 		return inc, err
 	}
-	if inc.State == api.ClusterState_CLUSTER_STATE_STOPPED {
+	if !life.MayHaveGuests(inc.Cluster) {
 		return inc, nil
 	}
 	s, err := spec.Stored(cluster, inc.Spec)

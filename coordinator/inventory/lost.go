@@ -9,6 +9,7 @@ import (
 
 	"fermata/coordinator/history"
 	"fermata/coordinator/internal/duty"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -158,7 +159,7 @@ func (r *Registry) AwaitVerdicts(ctx context.Context, c store.Cluster) error {
 		defer r.mu.Unlock()
 		for _, node := range c.Assignments {
 			_, heard := r.heard[node]
-			if _, lost := r.lost[node]; !heard && !lost && !r.judged && c.State == api.ClusterState_CLUSTER_STATE_RUNNING {
+			if _, lost := r.lost[node]; !heard && !lost && !r.judged && life.Of(c).Up() {
 				return false, nil
 			}
 		}

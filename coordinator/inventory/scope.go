@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fencing"
@@ -51,7 +52,7 @@ func (r *Registry) NodesOf(c store.Cluster) []string {
 	if runs && c.Job.Node != "" {
 		names = append(names, c.Job.Node)
 	}
-	if c.State != api.ClusterState_CLUSTER_STATE_STOPPED {
+	if life.MayHaveGuests(c) {
 		names = append(names, c.AssignedNodes()...)
 	}
 	return names

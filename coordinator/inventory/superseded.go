@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 )
@@ -41,7 +42,7 @@ func (r *Registry) addSuperseded(ctx context.Context, info *api.NodeInfo, reply 
 		}
 		old := &api.SupersededIncarnation{Fence: r.cfg.Term.Fence().API(), Cluster: name, BeforeEpoch: c.Since}
 		reply.Withheld = append(reply.Withheld, old)
-		if c.State != api.ClusterState_CLUSTER_STATE_STARTING {
+		if life.Of(c) != life.Starting {
 			r.cfg.Logger.Warn("node has guests of an earlier incarnation of a cluster; ordering it to end them",
 				"node", info.GetName(), "cluster", name, "epoch", c.Since)
 			reply.Superseded = append(reply.Superseded, old)
@@ -54,7 +55,7 @@ func (r *Registry) addSuperseded(ctx context.Context, info *api.NodeInfo, reply 
 // reported them. live holds the nodes that have just answered a query, by name. The state of
 // a guest is unknown if its node has not answered and has lost its lease.
 func Leftovers(c store.Cluster, infos []*api.NodeInfo, live map[string]*api.NodeInfo) []*api.GuestStatus {
-	if c.State == api.ClusterState_CLUSTER_STATE_STARTING {
+	if life.Of(c) == life.Starting {
 		return nil // the operation is about to end them
 	}
 	var out []*api.GuestStatus

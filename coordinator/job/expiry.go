@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/schedule"
 	"fermata/coordinator/store"
 )
@@ -29,12 +30,8 @@ func (j *Jobs) expire(ctx context.Context, c store.Cluster) (pause time.Duration
 		return min(left, step-uncounted), nil
 	}
 	j.waits.restart(c.Name, j.Clock.Now()) // first, so that no time counts twice
-	return 0, j.update(ctx, c.Name, func(now *store.Cluster) error {
-		if now.Job.Is(c.Job.API()) {
-			now.Job.Waited = c.Job.Waited + uncounted
-		}
-		return nil
-	})
+	count := life.CountAbsence{Attempt: c.Job.API(), Total: c.Job.Waited + uncounted}
+	return 0, j.update(ctx, c.Name, life.Change(count))
 }
 
 // waits knows since when the wait of each cluster is missing from its record. The zero value is ready for use.

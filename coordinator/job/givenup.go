@@ -3,6 +3,7 @@ package job
 import (
 	"context"
 
+	"fermata/coordinator/internal/claim"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
 )
@@ -15,19 +16,16 @@ func givenUp(c store.Cluster) func(epoch uint64) bool {
 
 // deleteGivenUp deletes these checkpoints. It gives way to other work, and then returns class busy.
 func (j *Jobs) deleteGivenUp(ctx context.Context, c store.Cluster) error {
-	ctx, giveWay := context.WithCancelCause(ctx)
-	defer giveWay(nil)
-	work := term.Work{Text: "deletion of checkpoints that a job has given up", Cluster: c.Name, GiveWay: giveWay}
-	end, err := j.Term.BeginDeletion(ctx, work)
-	if err != nil {
-		return err
-	}
-	defer end()
-	if c, err = j.Store.Cluster(ctx, c.Name); err == nil { // it may have been rolled back meanwhile
-		err = j.Archive.DiscardSome(ctx, c.Name, givenUp(c))
-	}
-	if err != nil && ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	return err
+	return claim.Yielding(ctx, func(ctx context.Context, giveWay context.CancelCauseFunc) error {
+		work := term.Work{Text: "deletion of checkpoints that a job has given up", Cluster: c.Name, GiveWay: giveWay}
+		end, err := j.Term.BeginDeletion(ctx, work)
+		if err != nil {
+			return err
+		}
+		defer end()
+		if c, err = j.Store.Cluster(ctx, c.Name); err != nil { // it may have been rolled back meanwhile
+			return err
+		}
+		return j.Archive.DiscardSome(ctx, c.Name, givenUp(c))
+	})
 }

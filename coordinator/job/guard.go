@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"fermata/coordinator/deploy"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/record"
 	"fermata/coordinator/store"
@@ -125,18 +126,8 @@ func (g Guard) admit(ctx context.Context, req any) (context.Context, error) {
 	if err != nil {
 		return ctx, err
 	}
-	check := heldBy(caller)
+	check := life.HeldBy(caller)
 	return operation.Provided(ctx, check), check(holder)
-}
-
-// heldBy returns a check that an attempt has its cluster.
-func heldBy(attempt *api.Job) func(store.Job) error {
-	return func(holder store.Job) error {
-		if !holder.Runs() || !holder.Is(attempt) {
-			return fault.New(fault.Denied, "this attempt of %s does not have that cluster", attempt.Text())
-		}
-		return nil
-	}
 }
 
 // caller returns the attempt that has made a call. A certificate is valid only while the node that has issued it
@@ -177,7 +168,7 @@ func (g Guard) Own(ctx context.Context) (string, error) {
 	}
 	all, err := clustersOfUser(ctx, g.Store, caller.GetUid())
 	for _, c := range all {
-		if heldBy(caller)(c.Job) == nil {
+		if life.HeldBy(caller)(c.Job) == nil {
 			return c.Name, nil
 		}
 	}

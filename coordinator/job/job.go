@@ -21,6 +21,7 @@ import (
 
 	"fermata/coordinator/archive"
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/record"
@@ -105,11 +106,11 @@ type applicant struct {
 
 // bringUp lets the cluster run that an attempt has taken.
 func (j *Jobs) bringUp(ctx context.Context, c store.Cluster, a applicant, p operation.Progress) (*api.Event, error) {
-	if c.Since > c.Job.After && c.State == api.ClusterState_CLUSTER_STATE_RUNNING { // an answer was lost
+	if c.Since > c.Job.After && life.Of(c).Up() { // an answer was lost
 		shown, err := j.Status.Cluster(ctx, c.Name)
 		return &api.Event{Result: &api.Event_Cluster{Cluster: shown}}, err
 	}
-	ctx = operation.Provided(ctx, heldBy(a.Job))
+	ctx = operation.Provided(ctx, life.HeldBy(a.Job))
 	// An earlier attempt may have left guests. They must take no checkpoint while the next steps choose one.
 	if !c.AtRest() {
 		if _, err := j.Operations.Stop(ctx, &api.StopClusterRequest{Name: c.Name}, p); err != nil {
@@ -152,7 +153,7 @@ func (j *Jobs) resume(ctx context.Context, c store.Cluster, a applicant, p opera
 		now.Retention = schedule.Replacing(was.Policies.Checkpoint, s.Policies.Checkpoint, *now)
 		was.Policies.Inherit(s.Policies)
 		now.Spec, err = was.Encode()
-		return errors.Join(heldBy(c.Job.API())(now.Job), err)
+		return errors.Join(life.HeldBy(c.Job.API())(now.Job), err)
 	})
 	if err != nil {
 		return nil, err
@@ -163,10 +164,11 @@ func (j *Jobs) resume(ctx context.Context, c store.Cluster, a applicant, p opera
 // boot gives up the checkpoints of a cluster, of which newest is the last, and starts it with the specification s.
 func (j *Jobs) boot(ctx context.Context, c store.Cluster, s *spec.Spec, newest uint64, p operation.Progress) (*api.Event, error) {
 	err := j.update(ctx, c.Name, func(now *store.Cluster) (err error) {
-		now.Job.Void, now.Job.Oldest, now.Checkpoints = false, max(newest, now.Epoch)+1, store.Checkpoints{}
 		now.Retention = store.AfterAny
-		now.Spec, err = s.Encode()
-		return errors.Join(heldBy(c.Job.API())(now.Job), err)
+		if now.Spec, err = s.Encode(); err != nil {
+			return err
+		}
+		return life.Change(life.BootAttempt{Attempt: c.Job.API(), Newest: newest})(now)
 	})
 	if err != nil {
 		return nil, err
@@ -290,17 +292,14 @@ func (j *Jobs) EndJob(ctx context.Context, req *api.EndJobRequest) (cluster stri
 // release records that the attempt in c has ended, unless another one has taken the cluster since.
 func (j *Jobs) release(ctx context.Context, c store.Cluster, void bool) error {
 	defer j.Wake(c.Name)
+	end := life.EndAttempt{Attempt: c.Job.API(), Void: void, At: j.Clock.Now()}
 	err := j.update(ctx, c.Name, func(now *store.Cluster) error {
-		if !now.Job.Is(c.Job.API()) {
-			return nil
+		if now.Job.Is(end.Attempt) && now.Job.Runs() {
+			j.waits.restart(c.Name, end.At)
 		}
-		if now.Job.Void = now.Job.Void || void; now.Job.Runs() {
-			now.Job.Ended = j.Clock.Now()
-			j.waits.restart(c.Name, now.Job.Ended)
-		}
-		return nil
+		return life.Change(end)(now)
 	})
-	if err != nil && !errors.Is(err, store.ErrNotFound) {
+	if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.Is(err, life.ErrChanged) {
 		return fmt.Errorf("record the end of %s: %w", c.Job.API().Text(), err)
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
@@ -43,7 +44,7 @@ func (j *Jobs) take(ctx context.Context, a applicant) (store.Cluster, error) {
 	case err != nil:
 		return had, err
 	case had.Name == name:
-		return had, heldBy(a.Job)(had.Job)
+		return had, life.HeldBy(a.Job)(had.Job)
 	case had.Name != "":
 		return had, fault.New(fault.Denied, "%s has cluster %s already, and cannot have two", a.Text(), had.Name)
 	}
@@ -55,8 +56,7 @@ func (j *Jobs) take(ctx context.Context, a applicant) (store.Cluster, error) {
 		if err := a.mayTake(*c, seen); err != nil {
 			return err
 		}
-		c.Job, c.Waiting = a.successorOf(c.Job, c.Epoch), store.Waiting{}
-		return nil
+		return life.Change(life.BeginAttempt{Job: a.successorOf(c.Job, c.Epoch)})(c)
 	}
 	// Try it before the claim, so that an automatic checkpoint does not give way in vain.
 	if c, err := j.Store.Cluster(ctx, name); err == nil {
@@ -117,8 +117,8 @@ func (j *Jobs) claim(ctx context.Context, a applicant) (release func(), err erro
 
 // create creates the record of an attempt's cluster. Checkpoints without a record may be those of the same job.
 func (j *Jobs) create(ctx context.Context, a applicant) (err error) {
-	c := store.Cluster{Name: a.spec.Name, Created: j.Clock.Now(), State: api.ClusterState_CLUSTER_STATE_STOPPED}
-	c.Job, c.Retention = a.successorOf(store.Job{UID: a.GetUid(), ID: a.GetId()}, 0), store.AfterAny
+	first := a.successorOf(store.Job{UID: a.GetUid(), ID: a.GetId()}, 0)
+	c := life.New(store.Cluster{Name: a.spec.Name, Created: j.Clock.Now(), Retention: store.AfterAny}, first)
 	if c.Spec, err = a.spec.Encode(); err != nil {
 		return err
 	}

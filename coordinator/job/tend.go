@@ -8,12 +8,11 @@ import (
 
 	"fermata/coordinator/history"
 	"fermata/coordinator/internal/duty"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
-	"fermata/coordinator/operation"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
 	"fermata/protocol/api"
-	"fermata/protocol/fault"
 )
 
 const (
@@ -28,7 +27,7 @@ const (
 func (j *Jobs) Tend(ctx context.Context, cluster string) (next time.Time, err error) {
 	c, err := j.Store.Cluster(ctx, cluster)
 	now := j.Clock.Now()
-	broken := c.State == api.ClusterState_CLUSTER_STATE_BROKEN // a lost node may still have guests
+	broken := life.HasRemains(c) // a lost node may still have guests
 	switch {
 	case errors.Is(err, store.ErrNotFound):
 		j.waits.forget(cluster)
@@ -42,8 +41,8 @@ func (j *Jobs) Tend(ctx context.Context, cluster string) (next time.Time, err er
 			return now.Add(lookEvery), err
 		}
 		return now, j.release(ctx, c, false)
-	case !c.AtRest(), broken && j.nodesAreBack(c):
-		return now, j.Operations.StopAutomatic(operation.Provided(ctx, unchanged(c)), cluster)
+	case life.MustStop(c), broken && j.nodesAreBack(c):
+		return now, j.Operations.StopUnchanged(ctx, c)
 	case c.Job.Void:
 		if err = j.discard(ctx, c); err == nil || errors.Is(err, store.ErrNotFound) {
 			return now, err
@@ -64,16 +63,6 @@ func (j *Jobs) nodesAreBack(c store.Cluster) bool {
 		}
 	}
 	return true
-}
-
-// unchanged returns a check that no other attempt has taken a cluster since c was read.
-func unchanged(c store.Cluster) func(store.Job) error {
-	return func(holder store.Job) error {
-		if !holder.Is(c.Job.API()) {
-			return fault.New(fault.Busy, "%s has taken cluster %s", holder.API().Text(), c.Name)
-		}
-		return nil
-	}
 }
 
 // present reports whether the attempt of a cluster may still be on a node. A node that is silent may have it.
@@ -105,7 +94,7 @@ func (j *Jobs) discard(ctx context.Context, c store.Cluster) (err error) {
 	defer endDeletion()
 	now, err := j.Store.Outline(ctx, c.Name)
 	if err == nil {
-		err = unchanged(c)(now.Job) // an attempt that takes it from now on has no checkpoint before this has ended
+		err = life.Unchanged(c)(now) // an attempt that takes it from now on has no checkpoint before this has ended
 	}
 	if err != nil {
 		return err
@@ -131,7 +120,7 @@ func (j *Jobs) forget(ctx context.Context, c store.Cluster, work term.Work) erro
 	defer release()
 	now, err := j.Store.Outline(ctx, c.Name)
 	if err == nil {
-		err = unchanged(c)(now.Job)
+		err = life.Unchanged(c)(now)
 	}
 	if err != nil {
 		return err

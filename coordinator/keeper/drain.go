@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
@@ -84,7 +85,7 @@ func (w *watch) drain(ctx context.Context, c store.Cluster, plan spec.Schedule) 
 // needsStable reports whether a cluster's guests run, and a stable checkpoint of them is due.
 func needsStable(c store.Cluster, plan spec.Schedule, now time.Time) bool {
 	every := schedule.IntervalOf(plan, c, now)
-	return c.State == api.ClusterState_CLUSTER_STATE_RUNNING && c.Recovery.Phase == store.Healthy &&
+	return life.Of(c).Up() && c.Recovery.Phase == store.Healthy &&
 		(c.Tier.Urgent || every > 0 && now.Sub(c.Checkpoints.Last) >= every)
 }
 

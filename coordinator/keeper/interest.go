@@ -3,8 +3,8 @@ package keeper
 import (
 	"slices"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/store"
-	"fermata/protocol/api"
 )
 
 // interest says which nodes concern a cluster. Without it, a rolling restart of the agents would make the keeper
@@ -16,7 +16,7 @@ type interest struct {
 
 func (k *Keeper) noteInterest(c store.Cluster) {
 	var i interest
-	if c.State != api.ClusterState_CLUSTER_STATE_STOPPED {
+	if life.MayHaveGuests(c) {
 		i.nodes = c.AssignedNodes()
 	}
 	i.all = c.ShouldRun() && c.Recovery.Phase != store.Healthy || c.Waits()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/recovery"
 	"fermata/coordinator/spec"
@@ -30,9 +31,6 @@ type supervisor struct {
 // manyRefusals is the number of refused restarts after which operators are called. The tries go on.
 const manyRefusals = 3
 
-// errChanged means that a cluster has changed since a decision about it was made.
-var errChanged = errors.New("the cluster has changed")
-
 // look does one thing that is due, and returns when to look again.
 func (s *supervisor) look(ctx context.Context) (next time.Time, err error) {
 	c, err := s.Store.Cluster(ctx, s.cluster)
@@ -42,10 +40,10 @@ func (s *supervisor) look(ctx context.Context) (next time.Time, err error) {
 	s.noteInterest(c) // before the nodes are read, so that no change is missed
 	later := s.Clock.Now().Add(idle)
 	sp, err := spec.Stored(c.Name, c.Spec)
-	if err != nil || c.State == api.ClusterState_CLUSTER_STATE_STARTING || c.State == api.ClusterState_CLUSTER_STATE_STOPPING {
+	if err != nil || life.Of(c).Changing() {
 		return later, nil // the watch reports a damaged record, and the end of an operation wakes us
 	}
-	if c.Waits() && c.Job.ID == "" {
+	if life.SeeksRoom(c) {
 		return s.findRoom(ctx, c)
 	}
 	var f recovery.Failure
@@ -56,19 +54,15 @@ func (s *supervisor) look(ctx context.Context) (next time.Time, err error) {
 	}
 	now := s.Clock.Now()
 	d := recovery.Decide(c, sp, f, now)
-	if d.Record.Phase != c.Recovery.Phase {
-		decided := c
-		decided.Recovery = d.Record
-		s.noteInterest(decided)
-	}
+	decided, _ := life.Apply(c, life.NoteRecovery{Seen: c, Decided: d.Record}) // it fits the record that it names
+	s.noteInterest(decided)
 	switch err := s.note(ctx, c, sp, d.Record); {
-	case errors.Is(err, errChanged):
+	case errors.Is(err, life.ErrChanged):
 		return now, nil
 	case err != nil:
 		return next, err
 	case d.Restart:
-		c.Recovery = d.Record
-		return now, s.restart(ctx, c, sp)
+		return now, s.restart(ctx, decided, sp)
 	}
 	return cmp.Or(d.Next, later), nil
 }
@@ -98,22 +92,13 @@ func (s *supervisor) observe(ctx context.Context, c store.Cluster) (recovery.Fai
 }
 
 // note replaces the recovery record of a cluster, and tells operators what they must know. It returns
-// errChanged if c is out of date.
+// life.ErrChanged if c is out of date.
 func (s *supervisor) note(ctx context.Context, c store.Cluster, sp *spec.Spec, r store.Recovery) error {
 	was := c.Recovery
 	if r.Equal(was) {
 		return nil
 	}
-	err := s.update(ctx, s.cluster, func(now *store.Cluster) error {
-		if now.Since != c.Since || now.State != c.State || !now.Recovery.Equal(was) && !now.Recovery.Equal(r) {
-			return errChanged
-		}
-		if now.Recovery.Phase == store.Healthy && r.Phase != store.Healthy {
-			now.Reliability.Failures++
-		}
-		now.Recovery = r
-		return nil
-	})
+	err := s.update(ctx, s.cluster, life.Change(life.NoteRecovery{Seen: c, Decided: r}))
 	if err != nil || r.Phase == was.Phase {
 		return err
 	}

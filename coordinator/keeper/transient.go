@@ -8,6 +8,7 @@ import (
 
 	"fermata/coordinator/history"
 	"fermata/coordinator/internal/duty"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
@@ -65,7 +66,7 @@ func (p *protector) look(ctx context.Context) (next time.Time, err error) {
 	if err != nil || s.Policies.Checkpoint.Transient == spec.Never {
 		return next, duty.ErrDone // the watch reports a damaged record
 	}
-	if c.State != api.ClusterState_CLUSTER_STATE_RUNNING || p.finished(c) {
+	if !life.Of(c).Up() || p.finished(c) {
 		return now.Add(idle), nil
 	}
 	if p.incarnation != c.Since {

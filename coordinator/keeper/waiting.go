@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/record"
 	"fermata/coordinator/recovery"
 	"fermata/coordinator/store"
@@ -67,14 +68,12 @@ func (s *supervisor) awaitsHolder(c store.Cluster) bool {
 	return transient && slices.ContainsFunc(c.Holders(), func(node string) bool { return s.Nodes.Lost(node) != nil })
 }
 
-// changeWaiting changes the record of a cluster, if that still waits with the same checkpoint.
-func (s *supervisor) changeWaiting(ctx context.Context, c store.Cluster, change func(*store.Cluster)) error {
-	return s.update(ctx, s.cluster, func(now *store.Cluster) error {
-		if now.Waiting.Checkpoint == c.Waiting.Checkpoint {
-			change(now)
-		}
-		return nil
-	})
+// changeWaiting applies an event of a wait, unless that wait is over.
+func (s *supervisor) changeWaiting(ctx context.Context, e life.Event) error {
+	if err := s.update(ctx, s.cluster, life.Change(e)); !errors.Is(err, life.ErrChanged) {
+		return err
+	}
+	return nil
 }
 
 func (s *supervisor) noteWaiting(ctx context.Context, c store.Cluster, why error) error {
@@ -82,17 +81,13 @@ func (s *supervisor) noteWaiting(ctx context.Context, c store.Cluster, why error
 	if reason == c.Waiting.Reason {
 		return nil
 	}
-	return s.changeWaiting(ctx, c, func(now *store.Cluster) { now.Waiting.Reason = reason })
+	return s.changeWaiting(ctx, life.KeepWaiting{Checkpoint: c.Waiting.Checkpoint, Reason: reason})
 }
 
-// endWaiting makes a failure of a wait whose checkpoint is of no use. The recovery policy then decides whether the
-// cluster goes back to an older one.
+// endWaiting ends a wait whose checkpoint is of no use.
 func (s *supervisor) endWaiting(ctx context.Context, c store.Cluster, why error) error {
 	reason := fmt.Sprintf("it cannot go on from %s, with which it has waited: %s",
 		record.ID(c.Name, c.Waiting.Checkpoint), text.OneLine(why))
 	s.History.Record(&api.HistoryEntry{Kind: history.RecoveryNeeded, Cluster: s.cluster, Text: reason})
-	return s.changeWaiting(ctx, c, func(now *store.Cluster) {
-		now.Waiting, now.Desired = store.Waiting{}, api.ClusterState_CLUSTER_STATE_RUNNING
-		now.Reason = store.ClipReason(reason)
-	})
+	return s.changeWaiting(ctx, life.GiveUpWaiting{Checkpoint: c.Waiting.Checkpoint, Reason: reason})
 }

@@ -8,6 +8,7 @@ import (
 
 	"fermata/coordinator/history"
 	"fermata/coordinator/internal/duty"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
@@ -65,7 +66,7 @@ func (w *watch) look(ctx context.Context) (next time.Time, err error) {
 		return now.Add(idle), nil
 	}
 	finished := w.finished(c)
-	if c.State == api.ClusterState_CLUSTER_STATE_RUNNING && !finished {
+	if life.Of(c).Up() && !finished {
 		if w.trouble = w.undeleted; c.Checkpoints.Failures > 0 {
 			w.trouble = errors.New(c.Checkpoints.Reason)
 		}
@@ -88,7 +89,7 @@ func (w *watch) look(ctx context.Context) (next time.Time, err error) {
 		}
 		every = 0
 	}
-	if every == 0 || c.State != api.ClusterState_CLUSTER_STATE_RUNNING {
+	if every == 0 || !life.Of(c).Up() {
 		if w.since = (time.Time{}); w.old {
 			return w.deleteAt, nil
 		}

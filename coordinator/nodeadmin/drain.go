@@ -3,6 +3,7 @@ package nodeadmin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"fermata/coordinator/assign"
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/status"
@@ -135,15 +137,11 @@ func (a Admin) moveAll(ctx context.Context, report *api.DrainReport, p operation
 	for i, c := range clusters {
 		nth := fmt.Sprintf("cluster %s (%d of %d)", c.Name, i+1, len(clusters))
 		p(&api.Event{Step: stepDrain, Node: node, Text: "moving " + nth})
-		var taken *api.Checkpoint
-		err := a.checkMovable(ctx, c, node)
-		if err == nil {
-			taken, err = a.Operations.Relocate(ctx, c.Name, p)
-		}
+		entry := a.move(ctx, c.Name, node, p)
 		if ctx.Err() != nil {
 			return fault.Wrap(fault.Aborted, context.Cause(ctx), "cancelled at %s; the node stays cordoned", nth)
 		}
-		report.Clusters = append(report.Clusters, drained(c.Name, taken, err))
+		report.Clusters = append(report.Clusters, entry)
 	}
 	all, err := a.Store.Clusters(ctx)
 	for _, c := range all {
@@ -157,6 +155,50 @@ func (a Admin) moveAll(ctx context.Context, report *api.DrainReport, p operation
 	return err
 }
 
+// move moves one cluster. It may have changed while the others were moved, and may finish at any moment.
+func (a Admin) move(ctx context.Context, cluster, node string, p operation.Progress) *api.DrainedCluster {
+	c, err := a.Store.Cluster(ctx, cluster)
+	if why := a.needless(c, err, node); why != "" {
+		return &api.DrainedCluster{Name: cluster, Left: why}
+	}
+	if err == nil {
+		err = a.checkMovable(ctx, c, node)
+	}
+	var taken *api.Checkpoint
+	if err == nil {
+		taken, err = a.Operations.Relocate(ctx, cluster, p)
+	}
+	if now, unread := a.Store.Cluster(ctx, cluster); err != nil && unread == nil && now.Since == c.Since && a.finished(now) {
+		return &api.DrainedCluster{Name: cluster, Left: poweredOff}
+	}
+	return drained(cluster, taken, err)
+}
+
+// Why a drain has nothing to save.
+const (
+	poweredOff = "its guests have powered off"
+	elsewhere  = "another command has stopped it, or started it elsewhere"
+)
+
+// needless returns why a cluster need not be moved off a node, or nothing. unread is the error of reading its record.
+func (a Admin) needless(c store.Cluster, unread error, node string) string {
+	switch {
+	case errors.Is(unread, store.ErrNotFound):
+		return elsewhere
+	case unread != nil, life.Of(c).Changing():
+	case !life.MayHaveGuests(c), len(c.GuestsOn(node)) == 0:
+		return elsewhere
+	case a.finished(c):
+		return poweredOff
+	}
+	return ""
+}
+
+// finished reports whether all guests of a cluster have powered off.
+func (a Admin) finished(c store.Cluster) bool {
+	return status.Finished(c, a.Nodes.Reported(c.AssignedNodes()))
+}
+
 // drained returns the entry of a report. taken may be nil.
 func drained(cluster string, taken *api.Checkpoint, err error) *api.DrainedCluster {
 	if err != nil {
@@ -164,12 +206,13 @@ func drained(cluster string, taken *api.Checkpoint, err error) *api.DrainedClust
 	}
 	return &api.DrainedCluster{
 		Name: cluster, CheckpointId: taken.GetId(), Final: taken.GetFinal(), NotFinal: taken.GetNotFinal(),
+		Warnings: taken.GetWarnings(),
 	}
 }
 
 // checkMovable says why a cluster cannot leave a node, before a checkpoint is taken in vain.
 func (a Admin) checkMovable(ctx context.Context, c store.Cluster, node string) error {
-	if c.State != api.ClusterState_CLUSTER_STATE_RUNNING {
+	if !life.Of(c).Up() {
 		return fmt.Errorf("it is %s", status.Word(c.State))
 	}
 	s, err := spec.Stored(c.Name, c.Spec)

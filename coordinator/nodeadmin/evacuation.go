@@ -9,11 +9,11 @@ import (
 	"sync"
 	"time"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/record"
 	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
-	"fermata/coordinator/status"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -75,12 +75,18 @@ func (e evacuation) run(ctx context.Context, report *api.DrainReport) error {
 
 // isOver reports whether the guests of a cluster have ended, or should have.
 func isOver(c store.Cluster) bool {
-	return c.AtRest() || c.State == api.ClusterState_CLUSTER_STATE_STOPPED
+	return c.AtRest() || !life.MayHaveGuests(c)
 }
 
 // needsNode reports whether a cluster has guests on the node. A job ends with any of its nodes.
 func (e evacuation) needsNode(c store.Cluster) bool {
 	return len(c.GuestsOn(e.node)) > 0 || c.Job.Runs() && slices.Contains(e.Nodes.Hosting(c.Job.API()), e.node)
+}
+
+// automatic returns the automatic checkpoint of a cluster that is in progress.
+func (e evacuation) automatic(cluster string) (f life.Flight) {
+	f.Elapsed, f.Rest = e.Operations.InProgress(cluster)
+	return f
 }
 
 func (e evacuation) say(format string, args ...any) {
@@ -100,9 +106,15 @@ func (e evacuation) clear(ctx context.Context, c store.Cluster) *api.DrainedClus
 	if entry.GetCheckpointId() != "" {
 		return entry
 	}
-	if c, err := e.Store.Cluster(ctx, name); err == nil && holdsParts(c, e.node) { // its newest work is only there
+	now, err := e.Store.Cluster(e.Term.Context(), name)
+	switch {
+	case err != nil:
+	case holdsParts(now, e.node): // its newest work is only there
 		stable := e.drainParts(ctx, name, e.progress)
 		entry.CheckpointId, entry.Problem = stable.GetCheckpointId(), cmp.Or(entry.GetProblem(), stable.GetProblem())
+	case entry.GetProblem() != "" && now.Checkpoints.Last.After(c.Checkpoints.Last):
+		entry.Problem += fmt.Sprintf("; another checkpoint has become durable meanwhile, with its work up to %s",
+			now.Checkpoints.Last.UTC().Format(time.RFC3339))
 	}
 	return entry
 }
@@ -116,13 +128,16 @@ func (e evacuation) exempt(ctx context.Context, c store.Cluster) *api.DrainedClu
 	adopted := slices.IndexFunc(s.Guests, func(g spec.Guest) bool { return g.Adopt != "" })
 	launchedHere := func(g spec.Guest) bool { return g.Adopt == "" && c.Assignments[g.Name] == e.node }
 	switch {
-	case status.Finished(c, e.Nodes.Reported(c.AssignedNodes())):
-		return &api.DrainedCluster{Name: c.Name, Left: "its guests have powered off"}
+	case e.finished(c):
+		return &api.DrainedCluster{Name: c.Name, Left: poweredOff}
 	case adopted < 0:
 		return nil
 	case !slices.ContainsFunc(s.Guests, launchedHere):
 		return &api.DrainedCluster{Name: c.Name, Left: "its guests on the node are adopted, and are left to their owner"}
 	}
+	_ = wait.Until(ctx, lookEvery, func() (bool, error) { // if the time is up, the checkpoint says so
+		return !life.Outlook{Left: time.Until(e.deadline), Stable: e.cost}.Spares(e.automatic(c.Name)), nil
+	})
 	taken, err := e.Operations.Checkpoint(ctx, &api.CheckpointRequest{Cluster: c.Name}, e.progress)
 	entry := drained(c.Name, taken.GetCheckpoint(), err)
 	if err == nil {
@@ -133,7 +148,7 @@ func (e evacuation) exempt(ctx context.Context, c store.Cluster) *api.DrainedClu
 
 // park saves and stops a cluster when it is free, and reports what becomes of it.
 func (e evacuation) park(ctx context.Context, before store.Cluster) *api.DrainedCluster {
-	name, r := before.Name, &rescue{evacuation: e}
+	name, r := before.Name, &rescue{evacuation: e, ladder: life.Ladder{Hurried: true}}
 	var c store.Cluster
 	var taken *api.Checkpoint
 	var last error
@@ -147,36 +162,45 @@ func (e evacuation) park(ctx context.Context, before store.Cluster) *api.Drained
 			last = cmp.Or(last, err)
 			return errors.Is(err, store.ErrNotFound), nil
 		}
-		switch {
-		case c.State == api.ClusterState_CLUSTER_STATE_STARTING, c.State == api.ClusterState_CLUSTER_STATE_STOPPING:
-			busy("it is " + status.Word(c.State))
-		case c.Waits(), isOver(c), !e.needsNode(c):
+		switch state := life.Of(c); {
+		case state.Changing():
+			busy("it is " + string(state))
+		case isOver(c), !e.needsNode(c), e.finished(c):
 			last = nil
 			return true, nil
 		case e.Term.Blocked(name): // as by the drain of another node
 			busy(cmp.Or(e.Term.Claimed(name), "another command") + " is in progress")
 		default:
-			taken, last = r.try(ctx, c)
-			return last == nil || !r.goesOn(ctx, last), nil
+			outlook, again := r.outlook(ctx, c), false
+			if outlook.Spares(e.automatic(name)) {
+				busy("an automatic checkpoint is in progress, and may save more than a new one")
+				break
+			}
+			taken, again, last = r.try(ctx, c, outlook)
+			return !again, nil
 		}
 		return false, nil
 	})
 	if err = cmp.Or(last, err); err != nil {
-		// A stop that has failed on some node leaves the cluster waiting all the same.
-		if c, _ = e.Store.Cluster(e.Term.Context(), name); !c.Waits() {
-			return drained(name, nil, fmt.Errorf("not saved: %w", err))
-		}
+		c, _ = e.Store.Cluster(e.Term.Context(), name)
+	}
+	switch {
+	case taken == nil && e.finished(c) && e.needsNode(c):
+		return &api.DrainedCluster{Name: name, Left: poweredOff}
+	case err != nil && !c.Waits(): // a stop that has failed on some node leaves the cluster waiting all the same
+		return drained(name, nil, fmt.Errorf("not saved: %w", err))
 	}
 	entry := drained(name, taken, nil)
+	entry.Warnings = slices.DeleteFunc(entry.Warnings, func(w string) bool { return w == life.WaitNotice(e.node) })
 	if err != nil {
 		entry.NotFinal = text.OneLine(err)
 	}
 	epoch := cmp.Or(taken.GetEpoch(), c.Waiting.Checkpoint)
-	if epoch == 0 && c.State == api.ClusterState_CLUSTER_STATE_RUNNING { // another command has moved it
+	if epoch == 0 && life.Of(c).Up() { // another command has moved it
 		epoch = c.Lineage.Origin
 	}
 	if epoch == 0 {
-		entry.Left = "another command has stopped it, or started it elsewhere"
+		entry.Left = elsewhere
 		return entry
 	}
 	entry.CheckpointId = record.ID(name, epoch)
@@ -219,7 +243,7 @@ func (e evacuation) follow(ctx context.Context, entry *api.DrainedCluster, epoch
 		entry.NotDurable = c.Checkpoints.Last.Before(begun)
 		settled := true
 		switch {
-		case c.State == api.ClusterState_CLUSTER_STATE_RUNNING && c.Since > epoch:
+		case life.Of(c).Up() && c.Since > epoch:
 			entry.Waiting = ""
 		case c.Tier.Lost.Epoch == epoch:
 			entry.Waiting, entry.Problem = "", "its checkpoint was lost before it was durable"

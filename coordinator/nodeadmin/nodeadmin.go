@@ -6,6 +6,7 @@ import (
 	"context"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/store"
@@ -86,7 +87,11 @@ func (a Admin) Forget(ctx context.Context, node string) error {
 			return "", err
 		}
 		for _, c := range clusters {
-			if c.State != api.ClusterState_CLUSTER_STATE_BROKEN {
+			if a.finished(c) { // without the node's report, a recovery would take it for failed
+				return "", fault.New(fault.Busy, "cluster %s has finished on node %s; use `fermata cluster stop %[1]s` first",
+					c.Name, node)
+			}
+			if !life.HasRemains(c) {
 				return "", fault.New(fault.Busy, "cluster %s has guests on node %s; use `fermata rollback %[1]s` first", c.Name, node)
 			}
 		}
@@ -98,7 +103,7 @@ func (a Admin) Forget(ctx context.Context, node string) error {
 func (a Admin) clustersOn(ctx context.Context, node string) (on []store.Cluster, err error) {
 	all, err := a.Store.Clusters(ctx)
 	for _, c := range all {
-		if c.State != api.ClusterState_CLUSTER_STATE_STOPPED && len(c.GuestsOn(node)) > 0 {
+		if life.MayHaveGuests(c) && len(c.GuestsOn(node)) > 0 {
 			on = append(on, c)
 		}
 	}

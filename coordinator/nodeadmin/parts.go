@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/store"
 	"fermata/coordinator/tiers"
@@ -23,7 +24,7 @@ func holdsParts(c store.Cluster, node string) bool {
 // there is another partner. Otherwise the newest is drained.
 func (a Admin) handOn(ctx context.Context, c store.Cluster, node string, p operation.Progress) *api.DrainedCluster {
 	p(&api.Event{Step: stepDrain, Node: node, Text: "handing on the parts of cluster " + c.Name})
-	if c.State == api.ClusterState_CLUSTER_STATE_RUNNING {
+	if life.Of(c).Up() {
 		result, err := a.Operations.Checkpoint(ctx, &api.CheckpointRequest{Cluster: c.Name, Transient: true}, p)
 		now, unread := a.Store.Outline(ctx, c.Name)
 		if taken := result.GetCheckpoint(); err == nil && unread == nil && !holdsParts(now, node) {

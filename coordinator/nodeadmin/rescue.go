@@ -3,79 +3,57 @@ package nodeadmin
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
+	"fermata/coordinator/internal/life"
+	"fermata/coordinator/internal/pace"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/store"
+	"fermata/coordinator/term"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
-	"fermata/protocol/round"
 	"fermata/protocol/text"
 	"fermata/protocol/wait"
 )
 
-// maxFailures bounds the checkpoints of a rescue that fail. A shutdown should not wait for a hopeless one.
-const maxFailures = 4
-
-// rescue chooses the checkpoints with which an evacuation tries to save one cluster.
+// rescue takes one cluster of an evacuation down the ladder of checkpoints.
 type rescue struct {
 	evacuation
+	ladder life.Ladder
 
-	warned   bool
-	failures int
-	tiered   bool // the latest try has used the tiers
-	ordinary bool // see operation.Parking
+	warned bool
 }
 
-// try parks the cluster. It begins with the repository if that is fast enough, and after a failure takes turns with the
-// tiers. The repository gets only half of the time that is left if the tiers can take over.
-func (r *rescue) try(ctx context.Context, c store.Cluster) (*api.Checkpoint, error) {
-	left, obstacle := time.Until(r.deadline), r.Operations.TierObstacle(ctx, c)
-	order := operation.Parking{
-		Cluster: c.Name, Node: r.node, Needed: r.needsNode, Deadline: r.deadline, Ordinary: r.ordinary,
+// outlook returns what is known about the time for saving the cluster.
+func (r *rescue) outlook(ctx context.Context, c store.Cluster) life.Outlook {
+	obstacle := r.Operations.TierObstacle(ctx, c)
+	o := life.Outlook{Left: time.Until(r.deadline), Stable: r.cost, Tiers: obstacle == nil, Tier: c.Tier.Cost}
+	o = o.Expecting(r.automatic(c.Name))
+	if o.Tiers {
+		r.warn(c, min(o.Stable, o.Tier), "even the tiers are too slow")
+	} else {
+		r.warn(c, o.Stable, "no tier can take it: "+text.OneLine(obstacle))
 	}
-	if order.Transient = obstacle == nil && r.cost > left/2; r.failures > 0 {
-		order.Transient = obstacle == nil && !r.tiered
-	}
-	switch {
-	case order.Transient:
-		r.warn(c, c.Tier.Cost, "even the tiers are too slow")
+	return o
+}
+
+// try parks the cluster with the next checkpoint. After a failure, it returns when another try is due, if one is.
+func (r *rescue) try(ctx context.Context, c store.Cluster, o life.Outlook) (_ *api.Checkpoint, again bool, _ error) {
+	rung := r.ladder.Next(o)
+	if rung.Transient {
 		r.say("the repository may be too slow for cluster %s, so the tiers take it", c.Name)
-	case obstacle != nil:
-		r.warn(c, r.cost, "no tier can take it: "+text.OneLine(obstacle))
-	case r.failures == 0:
-		order.Deadline = time.Now().Add(left / 2)
 	}
-	taken, err := r.Operations.Park(ctx, order, r.watching(c))
-	if fault.ClassOf(err) != fault.Busy { // otherwise no round has begun
-		r.tiered = order.Transient
+	t := &attempt{rescue: r, cluster: c, rung: rung, outlook: o, meter: pace.New(time.Now()), late: make(chan struct{})}
+	taken, err := t.run(ctx)
+	if err == nil || taken != nil || ctx.Err() != nil || errors.Is(err, store.ErrNotFound) {
+		return taken, false, err
 	}
-	if fault.ClassOf(err) == fault.Deadline && time.Now().Before(order.Deadline) { // the pause budget, for example
-		r.ordinary = true
+	pause, again := r.ladder.Failed(rung, err, time.Until(r.deadline))
+	if again && fault.ClassOf(err) != fault.Busy {
+		r.say("trying again: %s", text.OneLine(err))
 	}
-	return taken, err
-}
-
-// evidence is how long a node must have stored before its speed counts.
-const evidence = 2 * time.Second
-
-// watching returns the progress of a try, which also warns if a node turns out to be too slow.
-func (r *rescue) watching(c store.Cluster) operation.Progress {
-	begun := map[string]time.Time{}
-	return func(e *api.Event) {
-		r.progress(e)
-		done, total := e.GetDoneBytes(), e.GetTotalBytes()
-		if e.GetStep() != string(round.StepPersist) || done >= total {
-			return
-		}
-		if begun[e.GetNode()].IsZero() {
-			begun[e.GetNode()] = time.Now()
-		}
-		if spent := time.Since(begun[e.GetNode()]); spent > evidence {
-			rest := min(float64(spent)*float64(total-done)/float64(max(done, 1)), float64(maxWithin))
-			r.warn(c, time.Duration(rest), "node "+e.GetNode()+" stores too slowly")
-		}
-	}
+	return nil, again && wait.For(ctx, pause) == nil, err
 }
 
 // warn says once that a checkpoint of some cost may come too late.
@@ -87,17 +65,90 @@ func (r *rescue) warn(c store.Cluster, cost time.Duration, cause string) {
 	}
 }
 
-// goesOn reports whether a try that has failed is followed by another, and waits until that is due.
-func (r *rescue) goesOn(ctx context.Context, err error) bool {
-	switch class := fault.ClassOf(err); {
-	case ctx.Err() != nil, errors.Is(err, store.ErrNotFound), class == fault.Invalid && !r.tiered:
-		return false
-	case class == fault.Busy:
+// attempt is one checkpoint of a rescue. If it is being stored when the time is over, the guests run again and it goes
+// on without the drain: the node may stay a little longer than it has said, or may have stored its part already.
+type attempt struct {
+	*rescue
+	cluster store.Cluster
+	rung    life.Rung
+	outlook life.Outlook // at its beginning
+	meter   *pace.Meter
+
+	mu   sync.Mutex    // orders progress and the closing of late, after which the drain takes no more events
+	late chan struct{} // closed when the attempt goes on without the drain
+}
+
+func (t *attempt) run(ctx context.Context) (*api.Checkpoint, error) {
+	own, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer context.AfterFunc(ctx, func() {
+		if time.Now().Before(t.deadline) || !t.meter.Storing() {
+			cancel(context.Cause(ctx))
+		}
+	})()
+	var taken *api.Checkpoint
+	var err error
+	ended := make(chan struct{})
+	begun := t.Term.Go(func() {
+		defer close(ended)
+		defer cancel(nil)
+		defer context.AfterFunc(t.Term.Context(), func() { cancel(term.ErrDeposed) })()
+		taken, err = t.Operations.Park(own, operation.Parking{
+			Cluster: t.cluster.Name, Node: t.node, Needed: t.needsNode, Watch: t.watch,
+			Transient: t.rung.Transient, Ordinary: t.rung.Ordinary,
+		}, t.note)
+	})
+	if !begun {
+		cancel(nil)
+		return nil, term.ErrDeposed
+	}
+	select {
+	case <-ended:
+		if !t.isLate() {
+			return taken, err
+		}
+	case <-t.late:
+	}
+	return nil, fault.New(fault.Deadline, "its time is over, so its guests run again; "+
+		"its checkpoint goes on, and `fermata checkpoints list %s` shows whether it succeeds", t.cluster.Name)
+}
+
+func (t *attempt) isLate() bool {
+	select {
+	case <-t.late:
 		return true
-	}
-	if r.failures++; r.failures == maxFailures {
+	default:
 		return false
 	}
-	r.say("trying again: %s", text.OneLine(err))
-	return wait.For(ctx, min(time.Duration(r.failures-1)*2*time.Second, time.Until(r.deadline)/10)) == nil
+}
+
+// note passes progress on, and warns if a node turns out to be too slow.
+func (t *attempt) note(e *api.Event) {
+	t.meter.Note(e, time.Now())
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.isLate() {
+		return
+	}
+	t.progress(e)
+	if node, rest := t.meter.Slowest(time.Now()); node != "" {
+		t.warn(t.cluster, rest, "node "+node+" stores too slowly")
+	}
+}
+
+// watch is an operation.Watch.
+func (t *attempt) watch() (letRun bool, _ error) {
+	switch left := time.Until(t.deadline); {
+	case left > 0 && t.ladder.Overtakes(t.rung, t.outlook, left, t.meter.Flight(t.cost, time.Now())):
+		return false, life.ErrOvertaken
+	case left > 0:
+		return false, nil
+	case !t.meter.Storing():
+		return false, errors.New("its time is over")
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.isLate() {
+		close(t.late)
+	}
+	return true, nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -158,7 +159,7 @@ func (a *arrival) follow(ctx context.Context) (*api.Event, error) {
 func (a *arrival) look(ctx context.Context) state {
 	s := state{byGuest: map[string]*api.MemoryArrival{}, problem: "a node does not answer"}
 	c, err := a.Store.Cluster(ctx, a.cluster)
-	if errors.Is(err, store.ErrNotFound) || err == nil && (c.Since != a.up.Epoch() || !c.ShouldRun()) {
+	if errors.Is(err, store.ErrNotFound) || err == nil && life.Present(a.up.Epoch())(c) != nil {
 		return state{over: true}
 	}
 	seen, _ := a.Nodes.InventoryOf(ctx, c.AssignedNodes()) // without it, all is missing
@@ -203,14 +204,14 @@ func (a *arrival) answer(byGuest map[string]*api.MemoryArrival, warnings ...stri
 // named the damaged one. If that fails, it stops the guests of a command that would not have started them eagerly.
 func (a *arrival) stepBack(ctx context.Context, problem string) (*api.Event, error) {
 	from := a.source.From
-	present := func(c store.Cluster) bool { return c.Since == a.up.Epoch() }
+	present := life.Present(a.up.Epoch())
 	err := fault.New(fault.Corrupt, "restart from %s: %s", from, problem)
 	if a.search.named == 0 {
 		var result *api.Event
 		again := func() (bool, error) {
 			result, err = a.restartBefore(ctx, present)
 			c, lookErr := a.Store.Cluster(ctx, a.cluster)
-			return fault.ClassOf(err) != fault.Busy || lookErr == nil && (!present(c) || !c.ShouldRun()), nil
+			return fault.ClassOf(err) != fault.Busy || lookErr == nil && present(c) != nil, nil
 		}
 		if wait.Until(ctx, recoverRetry, again) != nil || err == nil {
 			return result, err
@@ -220,17 +221,17 @@ func (a *arrival) stepBack(ctx context.Context, problem string) (*api.Event, err
 		err = errors.Join(err, a.Archive.ConfirmDamage(ctx, from.Cluster, from.Epoch, Progress(a.tell).verified))
 	}
 	if a.awaits && !a.req.GetRollback() {
-		o := &stopIf{&stop{Runner: a.Runner, name: a.cluster, progress: a.tell}, present}
-		_, stopErr := a.do(ctx, store.Stop, a.cluster, "", o)
+		o := &stop{Runner: a.Runner, name: a.cluster, progress: a.tell}
+		_, stopErr := a.perform(ctx, commanded(store.Stop, a.cluster, "").provided(present), o)
 		err = fault.Wrap(fault.ClassOf(err), errors.Join(err, stopErr), "")
 	}
 	return nil, err
 }
 
 // restartBefore repeats the restart eagerly, which finds the damage and passes over it.
-func (a *arrival) restartBefore(ctx context.Context, holds func(store.Cluster) bool) (*api.Event, error) {
+func (a *arrival) restartBefore(ctx context.Context, needs life.Precondition) (*api.Event, error) {
 	o, err := a.restarting(&api.RestartRequest{
-		Cluster: a.cluster, Rollback: true, Nodes: a.req.GetNodes(), StepClock: a.req.GetStepClock(),
+		Cluster: a.cluster, Rollback: true, On: a.source.Where, Nodes: a.req.GetNodes(), StepClock: a.req.GetStepClock(),
 		Disks: api.DiskLoading_DISK_LOADING_EAGER, Memory: api.MemoryLoading_MEMORY_LOADING_EAGER,
 	}, a.tell)
 	if err != nil {
@@ -239,22 +240,9 @@ func (a *arrival) restartBefore(ctx context.Context, holds func(store.Cluster) b
 	o.begun, o.search.newest, o.search.oldest = a.begun, a.source.From.Epoch, a.search.oldest
 	o.search.skipped, o.search.ofThisRun = slices.Clone(a.search.skipped), a.up.Automatic
 	o.up.FallsBack, o.up.AnyVendor = a.up.FallsBack, a.up.AnyVendor
-	result, err := a.do(ctx, store.Restart, a.cluster, "", &conditional{restart: o, holds: holds, on: a.source.Where})
+	result, err := a.perform(ctx, commanded(store.Restart, a.cluster, "").provided(needs), o)
 	if err != nil {
 		return nil, err
 	}
 	return o.arrive(ctx, result)
-}
-
-// stopIf is a stop that was decided before the cluster was claimed; see conditional.
-type stopIf struct {
-	*stop
-	holds func(store.Cluster) bool
-}
-
-func (s *stopIf) plan(ctx context.Context) error {
-	if err := s.stop.plan(ctx); err != nil || s.holds(s.cluster) {
-		return err
-	}
-	return fault.New(fault.Busy, "an operator has changed cluster %s meanwhile", s.name)
 }

@@ -1,11 +1,14 @@
 package operation
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
 	"fermata/coordinator/assign"
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/claim"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/recovery"
 	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
@@ -26,70 +29,59 @@ func automatic(kind, cluster string) *api.Operation {
 //
 // On error: the class is busy if the restart has to wait for its turn, or if the cluster has changed.
 func (r *Runner) Recover(ctx context.Context, failed store.Cluster) error {
-	holds := func(c store.Cluster) bool { return c.Since == failed.Since && c.Recovery.Phase == store.Pending }
-	damaged, err := r.awaitCertainty(ctx, failed.Name, holds)
+	needs := life.Unchanged(failed)
+	damaged, err := r.awaitCertainty(ctx, failed.Name, needs)
 	if err != nil {
 		return err
 	}
-	o, err := r.restarting(&api.RestartRequest{
-		Cluster: failed.Name, Rollback: true, Memory: api.MemoryLoading_MEMORY_LOADING_AUTO, StepClock: failed.Job.StepClock,
+	o, err := r.replacing(failed, &api.RestartRequest{
+		Memory: api.MemoryLoading_MEMORY_LOADING_AUTO, StepClock: failed.Job.StepClock,
 	}, quiet)
 	if err != nil {
 		return err
 	}
 	o.up.Automatic, o.up.FallsBack, o.search.doomed = true, fallsBack(failed), r.doomed(failed)
-	result, err := r.perform(ctx, store.Restart, automatic(history.Recovery, failed.Name), term.Work{Text: "automatic recovery"}, &conditional{
-		restart: o, holds: holds, damaged: damaged,
-	})
+	t := task{store.Restart, automatic(history.Recovery, failed.Name), term.Work{Text: "automatic recovery"}, needs}
+	result, err := r.perform(ctx, t, recovering{o, needs, damaged})
 	if err == nil {
 		_, err = o.arrive(ctx, result)
 	}
 	return err
 }
 
-// conditional is a restart that was decided before the cluster was claimed. An operator may have
-// stopped or restarted the cluster in between.
-type conditional struct {
-	*restart
-	holds   func(store.Cluster) bool // reports whether the decision is still right
-	on      map[string]string        // node of each guest; nil: only pinned guests stay
-	damaged bool                     // the damage that nodes report has been confirmed
-
-	found store.Cluster // set by plan
+// replacing returns a rollback of a cluster in which only pinned guests keep their nodes. It completes req.
+func (r *Runner) replacing(c store.Cluster, req *api.RestartRequest, p Progress) (*restart, error) {
+	s, err := spec.Stored(c.Name, c.Spec)
+	if err != nil {
+		return nil, err
+	}
+	req.Cluster, req.Rollback, req.On = c.Name, true, assign.AsPinned(s, c.Assignments).On
+	return r.restarting(req, p)
 }
 
-func (o *conditional) plan(ctx context.Context) error {
-	if err := o.confirm(ctx); err != nil {
+// recovering is a restart that looks at its failure again when it has made its plan. The plan may have read the whole
+// checkpoint. Meanwhile the policy may have changed, or the node come back.
+type recovering struct {
+	*restart
+	needs   life.Precondition
+	damaged bool // the damage that nodes report has been confirmed
+}
+
+func (o recovering) plan(ctx context.Context) error {
+	if err := o.restart.plan(ctx); err != nil {
 		return err
 	}
-	s, err := spec.Stored(o.cluster, o.found.Spec)
+	c, err := o.Store.Cluster(ctx, o.cluster)
 	if err != nil {
 		return err
 	}
-	if o.req.On = o.on; o.on == nil {
-		o.req.On = assign.AsPinned(s, o.found.Assignments).On
-	}
-	if err := o.restart.plan(ctx); err != nil || !o.up.Automatic {
-		return err
-	}
-	// The plan may have read the whole checkpoint. Meanwhile the policy may have changed, or the node come back.
-	if err := o.confirm(ctx); err != nil {
+	s, err := spec.Stored(c.Name, c.Spec)
+	if err = cmp.Or(o.needs(c), err); err != nil {
 		return err
 	}
 	// The nodes may also have answered with damage that their registrations did not show yet.
-	if f, _ := recovery.Observe(o.found, o.up.Seen, o.Nodes.Lost); f.Causes == 0 || onlySuspected(f, s) && !o.damaged {
+	if f, _ := recovery.Observe(c, o.up.Seen, o.Nodes.Lost); f.Causes == 0 || onlySuspected(f, s) && !o.damaged {
 		return fault.New(fault.Busy, "the failure of cluster %s may be over", o.cluster)
-	}
-	return nil
-}
-
-// confirm returns an error if the decision is no longer right.
-func (o *conditional) confirm(ctx context.Context) (err error) {
-	if o.found, err = o.Store.Cluster(ctx, o.cluster); err != nil {
-		return err
-	}
-	if !o.found.ShouldRun() || !o.holds(o.found) {
-		return fault.New(fault.Busy, "an operator has changed cluster %s meanwhile", o.cluster)
 	}
 	return nil
 }
@@ -102,9 +94,10 @@ func (r *Runner) TakeAutomatic(ctx context.Context, cluster string) error {
 	if err := r.admit(ctx, cluster); err != nil {
 		return err
 	}
-	return yielding(ctx, func(ctx context.Context, giveWay context.CancelCauseFunc) error {
+	return claim.Yielding(ctx, func(ctx context.Context, giveWay context.CancelCauseFunc) error {
 		work := term.Work{Text: automaticCheckpoint, GiveWay: giveWay}
-		_, err := r.perform(ctx, store.Checkpoint, automatic(history.Checkpoint, cluster), work, r.checkpointing(&api.CheckpointRequest{Cluster: cluster}, quiet))
+		t := task{kind: store.Checkpoint, about: automatic(history.Checkpoint, cluster), work: work}
+		_, err := r.perform(ctx, t, watched{r.checkpointing(&api.CheckpointRequest{Cluster: cluster}, quiet)})
 		return err
 	})
 }
@@ -114,7 +107,7 @@ func (r *Runner) TakeAutomatic(ctx context.Context, cluster string) error {
 //
 // On error: the class is busy if the deletion has to wait for its turn.
 func (r *Runner) Retain(ctx context.Context, cluster string) error {
-	return yielding(ctx, func(ctx context.Context, giveWay context.CancelCauseFunc) error {
+	return claim.Yielding(ctx, func(ctx context.Context, giveWay context.CancelCauseFunc) error {
 		end, err := r.Term.BeginDeletion(ctx, term.Work{
 			Text: "automatic deletion of old checkpoints of cluster " + cluster, Cluster: cluster, GiveWay: giveWay,
 		})
@@ -134,17 +127,6 @@ func (r *Runner) Retain(ctx context.Context, cluster string) error {
 			return history.Result{}, r.Archive.Retain(ctx, c, s.Policies.Checkpoint.Keep)
 		})
 	})
-}
-
-// yielding does automatic work. If the work was ended by giveWay, yielding returns the reason.
-func yielding(ctx context.Context, work func(ctx context.Context, giveWay context.CancelCauseFunc) error) error {
-	mine, giveWay := context.WithCancelCause(ctx)
-	defer giveWay(nil)
-	err := work(mine, giveWay)
-	if err != nil && mine.Err() != nil {
-		return context.Cause(mine)
-	}
-	return err
 }
 
 // SetSchedule changes when automatic checkpoints of a cluster are taken, and which are kept. It
@@ -179,11 +161,10 @@ func (r *Runner) SetSchedule(ctx context.Context, cluster string, plan spec.Sche
 // operation on the cluster. A failure that was given up is tried again.
 func (r *Runner) SetRecovery(ctx context.Context, cluster string, p spec.Policies) (*api.Cluster, error) {
 	return r.setPolicy(ctx, cluster, fmt.Sprintf("recovery %s, fence %s", p.Recovery.Mode, p.Fencing()), func(c *store.Cluster) (err error) {
-		c.Spec, err = spec.WithRecovery(c.Spec, p)
-		if c.Recovery.Attempts = 0; c.Recovery.Phase != store.Healthy {
-			c.Recovery.Phase = store.Ignored // until the keeper has decided again
+		if c.Spec, err = spec.WithRecovery(c.Spec, p); err != nil {
+			return err
 		}
-		return err
+		return life.Change(life.ChangeRecoveryPolicy{})(c)
 	})
 }
 

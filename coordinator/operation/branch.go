@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fermata/coordinator/incarnate"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/record"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
@@ -74,7 +75,7 @@ func (b *branch) screen(ctx context.Context) error {
 	switch {
 	case err != nil && !b.fresh:
 		return err
-	case !b.fresh && c.State != api.ClusterState_CLUSTER_STATE_STOPPED:
+	case !b.fresh && life.MayHaveGuests(c):
 		return b.taken("is " + status.Word(c.State))
 	}
 	epochs, err := b.Archive.Epochs(ctx, b.cluster)
@@ -128,7 +129,7 @@ func (b *branch) run(ctx context.Context) (*api.Event, error) {
 func (b *branch) forget() error {
 	lasts := b.Term.Context()
 	c, err := b.Store.Cluster(lasts, b.cluster)
-	if !b.fresh || err != nil || c.State != api.ClusterState_CLUSTER_STATE_STOPPED {
+	if !b.fresh || err != nil || life.MayHaveGuests(c) {
 		return nil
 	}
 	return b.Store.DeleteCluster(lasts, b.Term.Fence(), b.cluster)

@@ -12,6 +12,7 @@ import (
 
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/record"
 	"fermata/coordinator/rounds"
 	"fermata/coordinator/roundstore"
@@ -63,17 +64,14 @@ func (r *Runner) Checkpoint(ctx context.Context, req *api.CheckpointRequest, p P
 	if err := r.admit(ctx, req.GetCluster()); err != nil {
 		return nil, err
 	}
-	if req.GetFinishByUnixNs() != 0 && r.Term.Claimed(req.GetCluster()) != "" {
-		// Perhaps by an automatic checkpoint, which must not give way to one that is not begun.
-		if err := r.checkpointing(req, quiet).plan(ctx); fault.ClassOf(err) == fault.Deadline {
-			return nil, err
-		}
+	if err := r.awaitTurn(ctx, req); err != nil {
+		return nil, err
 	}
-	var o operation = r.checkpointing(req, p)
 	if req.GetThenStop() {
-		o = r.thenStopping(req, p)
+		return r.thenStop(ctx, req, p)
 	}
-	return r.do(ctx, store.Checkpoint, req.GetCluster(), operationID(store.Checkpoint, req.GetRequestId()), o)
+	id := operationID(store.Checkpoint, req.GetRequestId())
+	return r.do(ctx, store.Checkpoint, req.GetCluster(), id, r.checkpointing(req, p))
 }
 
 // BeginCheckpoint returns as soon as a checkpoint has begun, which then continues while the term lasts.
@@ -121,15 +119,8 @@ func (c *checkpoint) plan(ctx context.Context) (err error) {
 	if c.cluster, err = c.Store.Cluster(ctx, c.req.GetCluster()); err != nil {
 		return err
 	}
-	if c.cluster.Waits() && c.cluster.AtRest() {
-		return fault.New(fault.Invalid, "cluster %s is waiting, and has been saved already", c.cluster.Name)
-	}
-	switch state := c.cluster.State; state {
-	case api.ClusterState_CLUSTER_STATE_RUNNING:
-	case api.ClusterState_CLUSTER_STATE_STARTING, api.ClusterState_CLUSTER_STATE_STOPPING:
-		return fault.New(fault.Busy, "cluster %s is %s", c.cluster.Name, status.Word(state))
-	default:
-		return fault.New(fault.Invalid, "cluster %s is %s; only running clusters can be checkpointed", c.cluster.Name, status.Word(state))
+	if err := life.MayCheckpoint(c.cluster); err != nil {
+		return err
 	}
 	if !c.routine { // the nodes refuse the round, too, but explain less
 		if err := c.Status.RefuseEnded(ctx, c.cluster); err != nil {

@@ -8,8 +8,8 @@ import (
 
 	"fermata/coordinator/assign"
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/spec"
-	"fermata/coordinator/status"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
 	"fermata/protocol/api"
@@ -76,10 +76,9 @@ func (r *Runner) create(ctx context.Context, s *spec.Spec) (*api.Cluster, error)
 func (r *Runner) storeCluster(ctx context.Context, name string, canonical []byte, retention store.Retention) error {
 	// Do not retry. If the first attempt succeeded unnoticed, a second one would return
 	// "exists", so report the unknown outcome to the caller.
-	return r.Store.CreateCluster(ctx, r.Term.Fence(), store.Cluster{
-		Name: name, Spec: canonical, Created: time.Now(), State: api.ClusterState_CLUSTER_STATE_STOPPED,
-		StandardDevices: true, Retention: retention,
-	})
+	return r.Store.CreateCluster(ctx, r.Term.Fence(), life.New(store.Cluster{
+		Name: name, Spec: canonical, Created: time.Now(), StandardDevices: true, Retention: retention,
+	}, store.Job{}))
 }
 
 // DeleteCluster is Delete without force.
@@ -132,23 +131,16 @@ func (r *Runner) checkDeletable(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	if c.Waits() {
-		return fault.New(fault.Busy, "cluster %s is waiting; stop it first", name)
+	if err := life.MayDelete(c); err != nil || !life.HasRemains(c) {
+		return err
 	}
-	switch c.State {
-	case api.ClusterState_CLUSTER_STATE_STOPPED:
-	case api.ClusterState_CLUSTER_STATE_BROKEN:
-		// The cluster may be broken because of a node that will never return, and must be
-		// deletable even then.
-		seen, err := r.Nodes.Inventory(ctx)
-		if err != nil {
-			return err
-		}
-		for _, g := range seen.Guests(name) {
-			return fault.New(fault.Busy, "cluster %s is broken and guest %s is still on node %s; stop the cluster first", name, g.GetName(), g.GetNode())
-		}
-	default:
-		return fault.New(fault.Busy, "cluster %s is %s; stop it first", name, status.Word(c.State))
+	seen, err := r.Nodes.Inventory(ctx)
+	if err != nil {
+		return err
+	}
+	for _, g := range seen.Guests(name) {
+		return fault.New(fault.Busy, "cluster %s is broken and guest %s is still on node %s; stop the cluster first",
+			name, g.GetName(), g.GetNode())
 	}
 	return nil
 }

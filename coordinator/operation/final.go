@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fermata/coordinator/deploy"
+	"fermata/coordinator/internal/pace"
 	"fermata/coordinator/rounds"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
@@ -17,23 +18,49 @@ import (
 	"fermata/protocol/text"
 )
 
-// final is a checkpoint whose guests stay paused after the cut, so that they can be ended without having run again. Its
-// user must call resume in the end.
+// final is the checkpoint of saveAndStop. Its guests stay paused after the cut, so that they can be ended without
+// having run again.
 type final struct {
 	*checkpoint
-	limit *standstill
+	order order
+	meter *pace.Meter
 
 	obstacle error // why the guests run on after the cut, as they do with older agents
+	woken    bool  // the order's watch has let the guests run
+	stopping bool  // the end of the guests has been tried
 }
 
-// finalising returns the checkpoint of a request with ThenStop. The guests run again at deadline, unless that is zero.
-func (r *Runner) finalising(req *api.CheckpointRequest, deadline time.Time, p Progress) *final {
-	limit := &standstill{deadline: deadline}
-	return &final{checkpoint: r.checkpointing(req, limit.noting(p)), limit: limit}
+func (r *Runner) finalising(o order) *final {
+	f := &final{order: o, meter: pace.New(time.Now())}
+	f.checkpoint = r.checkpointing(o.req, func(e *api.Event) {
+		f.meter.Note(e, time.Now())
+		o.progress(e)
+	})
+	if o.ordinary {
+		f.obstacle = errors.New("a final checkpoint has exceeded a time limit, so the guests have run beside an ordinary one")
+	}
+	return f
+}
+
+// limited runs work within the limits, unless nobody waits for it: guests that run can wait longer.
+func (f *final) limited(ctx context.Context, work func(context.Context) error) error {
+	if f.order.ordinary && f.order.then == thenMove {
+		return work(ctx)
+	}
+	return f.meter.Limit(ctx, f.givesUp, work)
+}
+
+func (f *final) givesUp() error {
+	letRun, err := f.order.watch()
+	if letRun && !f.woken {
+		f.woken = true
+		f.resume()
+	}
+	return err
 }
 
 func (f *final) plan(ctx context.Context) error {
-	if err := f.limit.run(ctx, f.checkpoint.plan); err != nil || f.first != nil {
+	if err := f.limited(ctx, f.checkpoint.plan); err != nil || f.first != nil {
 		return err
 	}
 	for _, g := range f.spec.Guests {
@@ -60,14 +87,21 @@ func cannotStay(n *api.NodeInfo) bool {
 }
 
 func (f *final) run(ctx context.Context) (result *api.Event, err error) {
-	err = f.limit.run(ctx, func(ctx context.Context) (err error) {
+	err = f.limited(ctx, func(ctx context.Context) (err error) {
 		result, err = f.checkpoint.run(ctx)
 		return err
 	})
-	if err != nil {
-		return nil, fault.WithHint(err, "the checkpoint was not final: the guests go on")
+	if err == nil && f.order.then == thenMove { // the guests wait for the restart
+		return result, nil
 	}
-	return result, nil
+	defer f.resume()
+	switch {
+	case err != nil:
+		return nil, fault.WithHint(err, "the checkpoint was not final: the guests go on")
+	case f.first != nil:
+		return result, f.recall(ctx, result.GetCheckpoint())
+	}
+	return result, f.stop(ctx, result.GetCheckpoint())
 }
 
 // paused returns nil if no guest has run since the cut.
@@ -100,68 +134,25 @@ func (f *final) ended(taken *api.Checkpoint) {
 	}
 }
 
-// stop ends the guests, whether they have run since the cut or not.
-func (f *final) stop(ctx context.Context, taken *api.Checkpoint, waits store.Waiting) error {
-	o := &stop{Runner: f.Runner, name: f.cluster.Name, progress: f.progress, waits: waits, cluster: f.cluster}
-	if _, err := o.run(ctx); err != nil {
-		return fmt.Errorf("took %s, but could not stop the cluster: %w", taken.GetId(), err)
-	}
-	f.ended(taken)
-	return nil
-}
-
-// thenStop is the operation that takes a final checkpoint and stops its cluster. If a guest has run since the cut, it
-// lets all run on instead.
-type thenStop struct{ *final }
-
-func (r *Runner) thenStopping(req *api.CheckpointRequest, p Progress) thenStop {
-	var deadline time.Time
-	if by := req.GetFinishByUnixNs(); by != 0 {
-		deadline = time.Now().Add(r.Clock.Until(time.Unix(0, by)))
-	}
-	return thenStop{r.finalising(req, deadline, p)}
-}
-
-func (t thenStop) run(ctx context.Context) (*api.Event, error) {
-	defer t.resume()
-	result, err := t.final.run(ctx)
-	if err != nil {
-		return nil, err
-	}
-	taken := result.GetCheckpoint()
-	if t.first != nil {
-		return result, t.recall(ctx, taken)
-	}
-	ran := t.paused()
-	if ran == nil && ctx.Err() != nil {
-		ran = errors.New("the command was cancelled after the commit")
-	}
-	if ran != nil {
-		taken.NotFinal = text.OneLine(ran)
-		return result, nil
-	}
-	return result, t.stop(ctx, taken, store.Waiting{})
-}
-
 // recall finds out what has followed the checkpoint of a request that is repeated.
-func (t thenStop) recall(ctx context.Context, taken *api.Checkpoint) error {
-	c, err := t.Store.Cluster(ctx, taken.GetCluster())
+func (f *final) recall(ctx context.Context, taken *api.Checkpoint) error {
+	c, err := f.Store.Cluster(ctx, taken.GetCluster())
 	if err != nil {
 		return err
 	}
-	stay, err := t.stayOf(ctx, c, taken.GetEpoch())
+	stay, err := f.stayOf(ctx, c, taken.GetEpoch())
 	if err != nil {
 		return err
 	}
-	_, stopped := c.Completed.Find(operationID(store.Checkpoint, t.req.GetRequestId()))
+	_, stopped := c.Completed.Find(operationID(store.Checkpoint, f.req.GetRequestId()))
 	switch {
 	case c.Since > taken.GetEpoch():
 		taken.NotFinal = "the cluster has been started again since the first request"
 	case stopped:
-		t.stay = stay
-		t.ended(taken)
+		f.stay = stay
+		f.ended(taken)
 	default:
-		t.stay = stay // the guests may be waiting for the end of their lease
+		f.stay = stay // the guests may be waiting for the end of their lease
 		taken.NotFinal = "the first request has ended before it could stop the cluster"
 	}
 	return nil

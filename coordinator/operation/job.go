@@ -3,15 +3,12 @@ package operation
 import (
 	"context"
 	"errors"
-	"time"
 
 	"fermata/coordinator/history"
-	"fermata/coordinator/schedule"
-	"fermata/coordinator/spec"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
 	"fermata/protocol/api"
-	"fermata/protocol/wait"
 )
 
 type provisoKey struct{}
@@ -20,18 +17,6 @@ type provisoKey struct{}
 // its cluster. An error of check ends it.
 func Provided(ctx context.Context, check func(store.Job) error) context.Context {
 	return context.WithValue(ctx, provisoKey{}, check)
-}
-
-func (r *Runner) checkProviso(ctx context.Context, cluster string) error {
-	check, given := ctx.Value(provisoKey{}).(func(store.Job) error)
-	if !given {
-		return nil
-	}
-	c, err := r.Store.Outline(ctx, cluster)
-	if err != nil {
-		return err
-	}
-	return check(c.Job)
 }
 
 // Resume is a rollback to the newest intact checkpoint of the cluster's present run. It uses none that is older than
@@ -57,33 +42,18 @@ func (r *Runner) ResumeAttempt(
 
 // StopAutomatic stops a cluster although no operator has asked for that.
 func (r *Runner) StopAutomatic(ctx context.Context, cluster string) error {
-	o := &stop{Runner: r, name: cluster, progress: quiet}
-	_, err := r.perform(ctx, store.Stop, automatic(history.Stop, cluster), term.Work{Text: "automatic stop"}, o)
-	return err
+	return r.stopAutomatic(ctx, cluster, nil)
 }
 
-// automaticCheckpoint describes that work to others.
-const automaticCheckpoint = "automatic checkpoint"
+// StopUnchanged is StopAutomatic, unless the cluster has changed since its record was seen. The class is busy then.
+func (r *Runner) StopUnchanged(ctx context.Context, seen store.Cluster) error {
+	return r.stopAutomatic(ctx, seen.Name, life.Unchanged(seen))
+}
 
-// AwaitAutomatic lets an automatic checkpoint of a cluster end, for at most as long as a checkpoint takes. A job
-// that is about to be killed may have time for the rest of that checkpoint, but not for a whole new one.
-func (r *Runner) AwaitAutomatic(ctx context.Context, cluster string) {
-	if r.Term.Claimed(cluster) != automaticCheckpoint {
-		return
-	}
-	c, err := r.Store.Cluster(ctx, cluster)
-	if err != nil {
-		return // the checkpoint that follows reports it
-	}
-	s, err := spec.Stored(c.Name, c.Spec)
-	if err != nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, max(schedule.Cost(c, s, schedule.ReadsAll(c)).Bound(), time.Second))
-	defer cancel()
-	_ = wait.Until(ctx, 10*time.Millisecond, func() (bool, error) { // if the time is up, it has to give way
-		return r.Term.Claimed(cluster) != automaticCheckpoint, nil
-	})
+func (r *Runner) stopAutomatic(ctx context.Context, cluster string, needs life.Precondition) error {
+	t := task{store.Stop, automatic(history.Stop, cluster), term.Work{Text: "automatic stop"}, needs}
+	_, err := r.perform(ctx, t, &stop{Runner: r, name: cluster, progress: quiet})
+	return err
 }
 
 func (r *Runner) admit(ctx context.Context, cluster string) error {

@@ -11,6 +11,7 @@ import (
 
 	"fermata/coordinator/assign"
 	"fermata/coordinator/incarnate"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/record"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
@@ -18,7 +19,6 @@ import (
 	"fermata/imageio/manifest"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
-	"fermata/protocol/fencing"
 )
 
 // restart is the operation that restarts a cluster from a checkpoint.
@@ -30,6 +30,8 @@ type restart struct {
 	search  search
 	begun   time.Time
 	stays   bool // guests that run stay on their nodes; see place
+
+	continues bool // the leader restarts a waiting cluster
 
 	refused assign.Refusals // set while a planner runs
 	source  *source         // set by plan
@@ -124,18 +126,18 @@ func (r *Runner) reviveRestart(rec store.Operation) (operation, error) {
 	return o, nil
 }
 
-func (r *restart) recover(ctx context.Context) error {
-	if !r.up.Automatic || r.up.Phase() != incarnate.Touched {
-		return r.carryOn(ctx, r.up, r)
+func (r *restart) recover(ctx context.Context) error { return r.carryOn(ctx, r.up, r) }
+
+// mayPlanAgain returns an error if a restart that has touched guests has to fail instead of making a new plan.
+func (r *restart) mayPlanAgain(ctx context.Context) error {
+	if !r.continues && !r.up.Automatic || r.up.Phase() != incarnate.Touched {
+		return nil
 	}
-	c, err := r.Store.Cluster(ctx, r.cluster)
-	if err != nil {
+	c, err := r.Store.Outline(ctx, r.cluster)
+	if err != nil || life.MayPlanAgain(c) {
 		return err
 	}
-	if c.Waits() && c.Fencing == fencing.Off {
-		return r.carryOn(ctx, r.up, unfinished{r})
-	}
-	return r.carryOn(ctx, r.up, r)
+	return cmp.Or[error](r.up.Look(ctx, nil), fault.New(fault.Unavailable, "its restart was interrupted"))
 }
 
 func (r *restart) plan(ctx context.Context) error {
@@ -147,6 +149,9 @@ func (r *restart) plan(ctx context.Context) error {
 }
 
 func (r *restart) choose(ctx context.Context) error {
+	if err := r.mayPlanAgain(ctx); err != nil {
+		return err
+	}
 	if err := r.Archive.CheckOwner(ctx); err != nil {
 		return err
 	}
@@ -218,7 +223,7 @@ func (r *restart) checkIdle(ctx context.Context) error {
 	name := r.cluster
 	c, err := r.Store.Cluster(ctx, name)
 	switch {
-	case err == nil && c.State != api.ClusterState_CLUSTER_STATE_RUNNING:
+	case err == nil && !life.Of(c).Up():
 		return nil // any guests of a broken cluster are leftovers
 	case err != nil && !errors.Is(err, store.ErrNotFound):
 		return err
@@ -318,6 +323,9 @@ const recheckBudget = time.Minute
 // lookAgain plans again with the nodes that answer now.
 func (r *restart) lookAgain(from manifest.Round) (*source, error) {
 	ctx := r.Term.Context()
+	if err := r.mayPlanAgain(ctx); err != nil {
+		return nil, err
+	}
 	if err := r.up.Look(ctx, nil); err != nil {
 		return nil, err
 	}

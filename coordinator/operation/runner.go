@@ -24,6 +24,9 @@ import (
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/history"
 	"fermata/coordinator/incarnate"
+	"fermata/coordinator/internal/claim"
+	"fermata/coordinator/internal/life"
+	"fermata/coordinator/internal/pace"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/rounds"
 	"fermata/coordinator/roundstore"
@@ -77,6 +80,7 @@ type Runner struct {
 
 	records *roundstore.Records // immutable
 	leader  *incarnate.Leader   // immutable
+	flights pace.Board          // the automatic checkpoints in progress
 }
 
 // New returns the runner for a term. Call Adopt before any other method.
@@ -112,7 +116,7 @@ func (r *Runner) claim(ctx context.Context, kind store.Kind, cluster string, w t
 			return nil, err
 		}
 	}
-	release, err := r.claimCluster(ctx, cluster, w)
+	release, err := claim.Cluster(ctx, r.Term, cluster, w)
 	if err != nil {
 		endUse()
 		return nil, err
@@ -123,24 +127,44 @@ func (r *Runner) claim(ctx context.Context, kind store.Kind, cluster string, w t
 	}, nil
 }
 
-// do plans and runs an operation for an operator. id is empty unless the request can be
-// repeated.
-func (r *Runner) do(ctx context.Context, kind store.Kind, cluster, id string, o operation) (*api.Event, error) {
-	return r.perform(ctx, kind, &api.Operation{Id: id, Kind: string(kind), Cluster: cluster}, term.Work{ID: id, Text: string(kind)}, o)
+// task describes an operation to the history and to other work.
+type task struct {
+	kind  store.Kind
+	about *api.Operation
+	work  term.Work
+	needs life.Precondition // nil: the operation rests on no earlier look at the cluster
 }
 
-// perform claims the cluster for an operation, and plans and runs it. about describes it for the history. If the
-// operation fails and the store still holds its record, perform has it recovered, so that it does not block
-// the cluster until another coordinator leads.
-func (r *Runner) perform(ctx context.Context, kind store.Kind, about *api.Operation, w term.Work, o operation) (result *api.Event, err error) {
+// commanded returns the task for an operator's request. id is empty unless the request can be repeated.
+func commanded(kind store.Kind, cluster, id string) task {
+	about := &api.Operation{Id: id, Kind: string(kind), Cluster: cluster}
+	return task{kind: kind, about: about, work: term.Work{ID: id, Text: string(kind)}}
+}
+
+// provided returns the task with a precondition.
+func (t task) provided(p life.Precondition) task {
+	t.needs = p
+	return t
+}
+
+// do plans and runs an operation for an operator.
+func (r *Runner) do(ctx context.Context, kind store.Kind, cluster, id string, o operation) (*api.Event, error) {
+	return r.perform(ctx, commanded(kind, cluster, id), o)
+}
+
+// perform claims the cluster for an operation, checks its precondition, and plans and runs it. If the operation fails
+// and the store still holds its record, perform has it recovered, so that it does not block the cluster until another
+// coordinator leads.
+func (r *Runner) perform(ctx context.Context, t task, o operation) (result *api.Event, err error) {
+	kind, about := t.kind, t.about
 	cluster, ran, end := about.GetCluster(), false, func() {}
 	err = r.History.Run(ctx, about, func(ctx context.Context) (history.Result, error) {
-		release, err := r.claim(ctx, kind, cluster, w)
+		release, err := r.claim(ctx, kind, cluster, t.work)
 		if err != nil {
 			return history.Result{}, err
 		}
 		end = release
-		if err = r.checkProviso(ctx, cluster); err != nil {
+		if err = r.check(ctx, cluster, t.needs); err != nil {
 			return history.Result{}, err
 		}
 		if err = o.plan(ctx); err == nil {
@@ -166,6 +190,22 @@ func (r *Runner) perform(ctx context.Context, kind store.Kind, about *api.Operat
 	}
 	end()
 	return result, err
+}
+
+// check returns an error if a precondition no longer holds, or if the job that has called has lost the cluster.
+func (r *Runner) check(ctx context.Context, cluster string, needs life.Precondition) error {
+	held, isJob := ctx.Value(provisoKey{}).(func(store.Job) error)
+	if needs == nil && !isJob {
+		return nil
+	}
+	c, err := r.Store.Outline(ctx, cluster)
+	if err == nil && isJob {
+		err = held(c.Job)
+	}
+	if err == nil && needs != nil {
+		err = needs(c)
+	}
+	return err
 }
 
 // begin stores that the operation of ctx runs; see term.Term.Begin.

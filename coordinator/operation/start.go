@@ -9,6 +9,7 @@ import (
 
 	"fermata/coordinator/assign"
 	"fermata/coordinator/incarnate"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
 	"fermata/coordinator/tiers"
@@ -133,12 +134,8 @@ func (s *start) choose(ctx context.Context) error {
 
 // refuseStarted refuses to start a cluster that has already been started.
 func (r *Runner) refuseStarted(ctx context.Context, c store.Cluster) error {
-	if c.Waits() {
-		return fault.WithHint(fault.New(fault.Busy, "cluster %s is waiting, and goes on by itself when there is room", c.Name),
-			"to boot its guests afresh, first use fermata cluster stop "+c.Name)
-	}
-	if c.State != api.ClusterState_CLUSTER_STATE_RUNNING {
-		return nil
+	if err := life.MayBoot(c); err != nil || !life.Of(c).Up() {
+		return err
 	}
 	shown, err := r.Status.Cluster(ctx, c.Name)
 	if err != nil {

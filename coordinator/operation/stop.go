@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fermata/coordinator/deploy"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
@@ -45,19 +46,12 @@ func (s *stop) plan(ctx context.Context) (err error) {
 
 func (s *stop) run(ctx context.Context) (*api.Event, error) {
 	begun, lasts := time.Now(), s.Term.Context()
-	id, err := s.begin(ctx, store.Operation{Kind: store.Stop, Cluster: s.name}, func(c *store.Cluster) error {
-		c.State, c.Reason = api.ClusterState_CLUSTER_STATE_STOPPING, ""
-		c.Desired, c.Recovery = api.ClusterState_CLUSTER_STATE_STOPPED, store.Recovery{}
-		if c.Waiting = s.waits; c.Waits() { // its checkpoint may have only one copy soon
-			c.Tier.Urgent = len(c.Tier.Kept) > 0
-		}
-		c.EndIncarnation(s.Clock.Now())
-		return nil
-	})
+	begins := life.Change(life.BeginStop{Waits: s.waits, At: s.Clock.Now()})
+	id, err := s.begin(ctx, store.Operation{Kind: store.Stop, Cluster: s.name}, begins)
 	if err != nil {
 		return nil, err
 	}
-	s.cluster.Waiting = s.waits
+	_ = begins(&s.cluster) // it has fitted the same record in the store
 	s.progress(&api.Event{Step: deploy.StepDestroy})
 	unended := s.cluster.AssignedNodes()
 	if err = failpoint.Inject(lasts, failpoint.CoordinatorAfterRecord); err == nil {
@@ -66,9 +60,9 @@ func (s *stop) run(ctx context.Context) (*api.Event, error) {
 	if err == nil {
 		err = failpoint.Inject(lasts, failpoint.CoordinatorAfterDestroy)
 	}
-	state, reason := api.ClusterState_CLUSTER_STATE_STOPPED, ""
+	end := life.FinishStop{Operation: id, Unended: unended}
 	if err != nil {
-		state, reason = api.ClusterState_CLUSTER_STATE_BROKEN, err.Error()
+		end.Failed, end.Reason = true, err.Error()
 	}
 	if lasts.Err() != nil {
 		return nil, fault.Wrap(fault.Unknown, context.Cause(lasts), "")
@@ -76,7 +70,7 @@ func (s *stop) run(ctx context.Context) (*api.Event, error) {
 	if err == nil {
 		err = failpoint.Inject(lasts, failpoint.CoordinatorBeforeEnd)
 	}
-	if endErr := s.Term.End(s.name, id, noting(unended, settleStop(id, state, reason))); endErr != nil {
+	if endErr := s.Term.End(s.name, id, life.Change(end)); endErr != nil {
 		return nil, errors.Join(err, endErr)
 	}
 	if err != nil {
@@ -99,34 +93,14 @@ func (r *Runner) endInterrupted(ctx context.Context, op store.Operation, why str
 	if ctx.Err() != nil {
 		return errors.Join(context.Cause(ctx), err)
 	}
-	state := api.ClusterState_CLUSTER_STATE_STOPPED
-	reason := fmt.Sprintf("%s was interrupted%s; the guests were ended", op.Kind, why)
-	if err != nil {
-		state = api.ClusterState_CLUSTER_STATE_BROKEN
-		reason = fmt.Sprintf("%s was interrupted%s; ending the guests failed: %s", op.Kind, why, err)
+	end := life.FinishStop{Unended: unended, Failed: err != nil}
+	if end.Reason = fmt.Sprintf("%s was interrupted%s; the guests were ended", op.Kind, why); end.Failed {
+		end.Reason = fmt.Sprintf("%s was interrupted%s; ending the guests failed: %s", op.Kind, why, err)
 	}
 	if op.Kind == store.Stop {
-		return r.Term.End(op.Cluster, op.ID, noting(unended, settleStop(op.ID, state, reason)))
+		end.Operation = op.ID
 	}
-	return r.Term.End(op.Cluster, op.ID, noting(unended, store.Settle(state, reason)))
-}
-
-// noting adds to a change the nodes that have not ended their guests.
-func noting(unended []string, change func(*store.Cluster) error) func(*store.Cluster) error {
-	return func(c *store.Cluster) error {
-		c.NoteUnended(unended)
-		return change(c)
-	}
-}
-
-// settleStop is store.Settle for the stop with this ID. If that has succeeded, the record notes it.
-func settleStop(id string, state api.ClusterState, reason string) func(*store.Cluster) error {
-	return func(c *store.Cluster) error {
-		if state == api.ClusterState_CLUSTER_STATE_STOPPED {
-			c.Completed = c.Completed.With(store.Completion{ID: id})
-		}
-		return store.Settle(state, reason)(c)
-	}
+	return r.Term.End(op.Cluster, op.ID, life.Change(end))
 }
 
 // endGuests ends the guests of a cluster on the named nodes and on every other live

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/record"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
@@ -56,8 +57,8 @@ func (r *Runner) outcome(ctx context.Context, op store.Operation) (history.Resul
 			return history.Result{}, fault.New(fault.Aborted, "interrupted before checkpoint %s was known to be committed", done.Checkpoint)
 		}
 		return done, nil
-	case op.Kind == store.Stop && c.State == api.ClusterState_CLUSTER_STATE_STOPPED,
-		op.Kind != store.Stop && c.State == api.ClusterState_CLUSTER_STATE_RUNNING && c.Since >= op.Epoch:
+	case op.Kind == store.Stop && !life.MayHaveGuests(c),
+		op.Kind != store.Stop && life.Of(c).Up() && c.Since >= op.Epoch:
 		return done, nil
 	default:
 		return history.Result{}, fault.New(fault.Aborted, "interrupted; the cluster is %s", strings.TrimSuffix(status.Word(c.State)+": "+c.Reason, ": "))

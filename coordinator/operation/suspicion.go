@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/record"
 	"fermata/coordinator/recovery"
@@ -53,7 +54,7 @@ func (r *Runner) confirms(ctx context.Context, s *suspicion, from manifest.Round
 //
 // On error: the class is busy if the cluster or its failure has changed meanwhile.
 func (r *Runner) awaitCertainty(
-	ctx context.Context, cluster string, holds func(store.Cluster) bool,
+	ctx context.Context, cluster string, needs life.Precondition,
 ) (confirmed bool, _ error) {
 	var doubt suspicion
 	told := false
@@ -66,7 +67,7 @@ func (r *Runner) awaitCertainty(
 		switch {
 		case err != nil, report == "" && doubt.pause == 0:
 			return err == nil, err
-		case report == "" || !holds(c):
+		case report == "" || needs(c) != nil:
 			return false, fault.New(fault.Busy, "the failure of cluster %s has changed", cluster)
 		}
 		from := manifest.Round{Cluster: cluster, Epoch: c.Lineage.Origin}

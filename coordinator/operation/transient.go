@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"fermata/coordinator/internal/claim"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/term"
 	"fermata/coordinator/tiers"
 	"fermata/protocol/api"
@@ -28,7 +30,7 @@ var errNoBase = errors.New("the guests have no stable checkpoint to build on, as
 //
 // On error: ErrDirect, tier.ErrRebased, or the class is busy if the checkpoint has to wait for its turn.
 func (r *Runner) TakeTransient(ctx context.Context, cluster string) error {
-	return yielding(ctx, func(ctx context.Context, giveWay context.CancelCauseFunc) error {
+	return claim.Yielding(ctx, func(ctx context.Context, giveWay context.CancelCauseFunc) error {
 		end, err := r.Term.Claim(ctx, cluster, term.Work{Text: tiers.Round, GiveWay: giveWay, Quiet: true})
 		if err != nil {
 			return err
@@ -39,6 +41,7 @@ func (r *Runner) TakeTransient(ctx context.Context, cluster string) error {
 		if err := c.plan(ctx); err != nil {
 			return err
 		}
+		defer c.watch(c.cluster.Tier.Cost)()
 		_, err = c.takeTransient(ctx)
 		return err
 	})
@@ -166,7 +169,7 @@ func (c *checkpoint) earlierTransient(ctx context.Context) (*api.Checkpoint, err
 		return nil, err
 	}
 	// It may have been drained since, or have gone straight to the repository.
-	if cluster.State != api.ClusterState_CLUSTER_STATE_RUNNING { // so no round has to wait for the answer
+	if !life.Of(cluster).Up() { // so no round has to wait for the answer
 		return c.earlierStable(ctx)
 	}
 	ctx, cancel := context.WithTimeout(ctx, baseGlance)

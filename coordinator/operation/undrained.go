@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/record"
 	"fermata/coordinator/store"
 	"fermata/coordinator/tiers"
@@ -36,7 +37,7 @@ func (r *Runner) drainLast(ctx context.Context, cluster string, impatient bool, 
 	if len(c.Tier.All()) == 0 || c.Job.Void {
 		return nil
 	}
-	if c.State != api.ClusterState_CLUSTER_STATE_STOPPED && c.State != api.ClusterState_CLUSTER_STATE_BROKEN {
+	if state := life.Of(c); state.Up() || state.Changing() {
 		return nil
 	}
 	all := c.Tier.All()

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
@@ -35,7 +36,7 @@ func Observe(c store.Cluster, nodes inventory.Nodes, lost func(node string) erro
 	switch {
 	case !c.ShouldRun():
 		return Failure{}, true
-	case c.State != api.ClusterState_CLUSTER_STATE_RUNNING:
+	case !life.Of(c).Up():
 		return Failure{Causes: spec.AllCauses, Text: "the cluster is down: " + c.Reason, Down: true}, true
 	}
 	var texts []string

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/nodeconn"
 	"fermata/coordinator/status"
@@ -87,9 +88,9 @@ func (r *Relay) locate(ctx context.Context, target *api.AttachTarget) (*api.Node
 		return nil, fault.WithHint(fault.New(fault.Unavailable, "cluster %s is waiting, because node %s was drained",
 			cluster, rec.Waiting.Node), "fermata cluster show "+cluster+" says why it does not go on")
 	}
-	switch rec.State {
-	case api.ClusterState_CLUSTER_STATE_RUNNING:
-	case api.ClusterState_CLUSTER_STATE_STARTING:
+	switch state := life.Of(rec); {
+	case state.Up():
+	case state == life.Starting:
 		return nil, fault.WithHint(fault.New(fault.Unavailable, "cluster %s is starting", cluster),
 			"wait for it with fermata cluster wait "+cluster)
 	default:

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/store"
-	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
 )
@@ -100,7 +100,7 @@ func (r *Relay) over(ctx context.Context, inc incarnation) error {
 			"the guests continue from that checkpoint; connect again")
 	case rec.Since != inc.since:
 		return ended("started again", "connect again")
-	case rec.State == api.ClusterState_CLUSTER_STATE_STOPPING, rec.State == api.ClusterState_CLUSTER_STATE_STOPPED:
+	case life.Of(rec) == life.Stopping, !life.MayHaveGuests(rec):
 		return ended("stopped", "start or restart it, and connect again")
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -112,25 +113,4 @@ func (r *Reader) WayForward(ctx context.Context, cluster string) string {
 }
 
 // Word returns the word for a cluster's state in messages.
-func Word(s api.ClusterState) string {
-	switch s {
-	case api.ClusterState_CLUSTER_STATE_STOPPED:
-		return "stopped"
-	case api.ClusterState_CLUSTER_STATE_STARTING:
-		return "starting"
-	case api.ClusterState_CLUSTER_STATE_RUNNING:
-		return "running"
-	case api.ClusterState_CLUSTER_STATE_STOPPING:
-		return "stopping"
-	case api.ClusterState_CLUSTER_STATE_BROKEN:
-		return "broken"
-	case api.ClusterState_CLUSTER_STATE_DEGRADED:
-		return "degraded"
-	case api.ClusterState_CLUSTER_STATE_ENDED:
-		return "ended"
-	case api.ClusterState_CLUSTER_STATE_WAITING:
-		return "waiting"
-	default:
-		return s.String()
-	}
-}
+func Word(s api.ClusterState) string { return life.Word(s) }

@@ -3,6 +3,7 @@ package status
 import (
 	"context"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
@@ -42,7 +43,7 @@ func KnownOff(c store.Cluster, nodes []*api.NodeInfo) (n int) {
 // Finished reports whether a cluster was started, and all its guests have powered off since, according to the latest
 // registrations of their nodes. These may be lost by now.
 func Finished(c store.Cluster, nodes []*api.NodeInfo) bool {
-	return c.State == api.ClusterState_CLUSTER_STATE_RUNNING && len(c.Assignments) > 0 &&
+	return life.Of(c).Up() && len(c.Assignments) > 0 &&
 		KnownOff(c, nodes) == len(c.Assignments)
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
@@ -37,7 +38,7 @@ func (h Heard) Guests(c store.Cluster) []*api.GuestStatus {
 	guests := make([]*api.GuestStatus, 0, len(c.Assignments))
 	for _, name := range slices.Sorted(maps.Keys(c.Assignments)) {
 		g := guestStatus(c, &api.GuestSpec{Name: name}, h.alive, h.last)
-		if c.State == api.ClusterState_CLUSTER_STATE_RUNNING && g.GetState() == api.GuestState_GUEST_STATE_ABSENT &&
+		if life.Of(c).Up() && g.GetState() == api.GuestState_GUEST_STATE_ABSENT &&
 			h.at[g.GetNode()].Before(c.Lineage.Begun.Add(reportDelay)) { // the heartbeat is older than the guest
 			g = &api.GuestStatus{Name: name, Node: g.GetNode(), State: api.GuestState_GUEST_STATE_RUNNING}
 		}
@@ -48,7 +49,7 @@ func (h Heard) Guests(c store.Cluster) []*api.GuestStatus {
 
 // State returns the state of a cluster and its reason, as in api.Cluster.
 func (h Heard) State(c store.Cluster) (_ api.ClusterState, reason string) {
-	if c.State != api.ClusterState_CLUSTER_STATE_RUNNING {
+	if !life.Of(c).Up() {
 		return recorded(c)
 	}
 	return condition(h.Guests(c), h.alive)

@@ -12,7 +12,7 @@ import (
 )
 
 // scheduleStatus says what has become of the schedule of a cluster.
-func scheduleStatus(c store.Cluster, plan spec.Schedule, now time.Time) *api.ScheduleStatus {
+func scheduleStatus(c store.Cluster, plan spec.Schedule, works bool, now time.Time) *api.ScheduleStatus {
 	done, every := c.Checkpoints, schedule.IntervalOf(plan, c, now)
 	out := &api.ScheduleStatus{
 		Schedule: plan.API(), IntervalMs: uint64(every.Milliseconds()),
@@ -24,7 +24,7 @@ func scheduleStatus(c store.Cluster, plan spec.Schedule, now time.Time) *api.Sch
 	if !done.Last.IsZero() {
 		out.LastUnixNs = done.Last.UnixNano()
 	}
-	if every > 0 && c.State == api.ClusterState_CLUSTER_STATE_RUNNING {
+	if every > 0 && works {
 		due := schedule.State{Every: every, Phase: schedule.Phase(c.Name), Done: done}.Due(now)
 		if due.Before(now) { // it has to wait for its turn, or begins at any moment
 			due = now

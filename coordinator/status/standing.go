@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/recovery"
 	"fermata/coordinator/spec"
@@ -59,26 +60,21 @@ func (h Heard) Standing(c store.Cluster, plan Plan, now time.Time) (s Standing) 
 	case !s.AtWork:
 	case c.Recovery.Phase != store.Healthy:
 		s.Failure = c.Recovery.Phase
-	case c.State == api.ClusterState_CLUSTER_STATE_STARTING, c.State == api.ClusterState_CLUSTER_STATE_STOPPING:
+	case life.Of(c).Changing():
 	default:
 		f, sure := recovery.Observe(c, inventory.Registered(its), h.lost)
 		if f.Causes != 0 || !sure && slices.ContainsFunc(h.Guests(c), absent) {
 			s.Failure = store.Ignored
 		}
 	}
-	if s.Finished { // it needs no protection
-		c.State = s.State
-	}
-	s.Tier = tierOf(c, plan.schedule, func(node string) bool { return h.last[node] != nil && h.alive[node] == nil }, now)
+	lost := func(node string) bool { return h.last[node] != nil && h.alive[node] == nil }
+	s.Tier = tierOf(c, plan.schedule, life.Of(c).Up() && !s.Finished, lost, now)
 	return s
 }
 
 // unreadable returns how a cluster counts whose specification cannot be read: nobody can checkpoint or recover it.
 func unreadable(c store.Cluster, why error) store.Cluster {
-	if c.ShouldRun() { // records of earlier versions say so only by their state
-		c.Desired = api.ClusterState_CLUSTER_STATE_RUNNING
-	}
-	c.State, c.Reason = api.ClusterState_CLUSTER_STATE_BROKEN, why.Error()
+	c, _ = life.Apply(c, life.Unreadable{Cause: why}) // it fits every record
 	return c
 }
 

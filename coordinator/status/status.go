@@ -15,6 +15,7 @@ import (
 
 	"fermata/coordinator/archive"
 	"fermata/coordinator/deploy"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/nodeconn"
 	"fermata/coordinator/schedule"
@@ -95,7 +96,7 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster, infos []*
 	for _, rec := range recs {
 		out := &api.Cluster{
 			Name: rec.Name, Epoch: rec.Epoch, SpecYaml: rec.Spec, WaitsWith: waitsWith(rec),
-			CreatedUnixNs: rec.Created.UnixNano(), DesiredState: api.ClusterState_CLUSTER_STATE_STOPPED,
+			CreatedUnixNs: rec.Created.UnixNano(),
 		}
 		out.State, out.Reason = recorded(rec)
 		if caller.Role == identity.Viewer { // user_data, command lines and hooks may contain secrets
@@ -104,29 +105,24 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster, infos []*
 		if out.Job = rec.Job.API(); !rec.Job.Ended.IsZero() {
 			out.JobEndedUnixNs = rec.Job.Ended.UnixNano()
 		}
-		if rec.ShouldRun() || rec.Waits() {
-			out.DesiredState = api.ClusterState_CLUSTER_STATE_RUNNING
-		}
+		_, out.DesiredState = life.Shown(rec)
 		s, err := spec.Stored(rec.Name, rec.Spec)
 		if err != nil {
 			// One unreadable record must not hide the other clusters.
-			rec = unreadable(rec, err)
-			out.State, out.Reason = rec.State, rec.Reason
+			out.State, out.Reason = recorded(unreadable(rec, err))
 			all = append(all, out)
 			continue
 		}
 		for _, g := range s.GuestSpecs() {
 			out.Guests = append(out.Guests, guestStatus(rec, g, live, last))
 		}
-		if rec.State == api.ClusterState_CLUSTER_STATE_RUNNING {
+		if life.Of(rec).Up() {
 			out.State, out.Reason = condition(out.Guests, live)
 		}
 		out.Leftovers = inventory.Leftovers(rec, infos, live)
-		if Finished(rec, nodesOf(rec, last)) { // nothing is due, and nothing needs protection
-			rec.State = out.State
-		}
-		out.Schedule = scheduleStatus(rec, s.Policies.Checkpoint, r.cfg.Clock.Now())
-		out.Tier = Tier(rec, s.Policies.Checkpoint, infos, r.cfg.Clock.Now())
+		works := life.Of(rec).Up() && !Finished(rec, nodesOf(rec, last)) // otherwise nothing is due, or needs protection
+		out.Schedule = scheduleStatus(rec, s.Policies.Checkpoint, works, r.cfg.Clock.Now())
+		out.Tier = tierOf(rec, s.Policies.Checkpoint, works, lostAmong(infos), r.cfg.Clock.Now())
 		out.Schedule.BoundMs = uint64(schedule.Cost(rec, s, schedule.ReadsAll(rec)).Bound().Milliseconds())
 		out.Recovery = recoveryStatus(rec, s.Policies, r.cfg.Clock.Now())
 		for _, node := range slices.Sorted(maps.Keys(live)) {
@@ -148,7 +144,7 @@ func guestStatus(rec store.Cluster, g *api.GuestSpec, live, last map[string]*api
 		Cluster: rec.Name, Name: g.GetName(), MemoryBytes: g.GetMemoryBytes(), Vcpus: g.GetVcpus(),
 		Adopted: g.GetAdopt() != "", State: api.GuestState_GUEST_STATE_ABSENT,
 	}
-	if rec.State == api.ClusterState_CLUSTER_STATE_STOPPED {
+	if !life.MayHaveGuests(rec) {
 		return status
 	}
 	node, assigned := rec.Assignments[g.GetName()]
@@ -162,7 +158,7 @@ func guestStatus(rec store.Cluster, g *api.GuestSpec, live, last map[string]*api
 	}
 	for _, there := range info.GetGuests() {
 		// A guest that has powered off stays so, whatever becomes of its node.
-		known := answers || poweredOff(there) && rec.State == api.ClusterState_CLUSTER_STATE_RUNNING
+		known := answers || poweredOff(there) && life.Of(rec).Up()
 		if known && there.GetCluster() == rec.Name && there.GetName() == g.GetName() && !inventory.IsSuperseded(rec, there) {
 			return there
 		}

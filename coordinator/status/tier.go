@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/record"
 	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
@@ -17,12 +18,17 @@ const AwaitsBase = "transient checkpoints begin after the next stable one"
 
 // Tier says how the tiers protect a cluster. It returns nil if the cluster does not use them. nodes need not be all.
 func Tier(c store.Cluster, plan spec.Schedule, nodes []*api.NodeInfo, now time.Time) *api.TierStatus {
-	return tierOf(c, plan, func(name string) bool {
-		return slices.ContainsFunc(nodes, func(n *api.NodeInfo) bool { return !n.GetAlive() && n.GetName() == name })
-	}, now)
+	return tierOf(c, plan, life.Of(c).Up(), lostAmong(nodes), now)
 }
 
-func tierOf(c store.Cluster, plan spec.Schedule, lost func(node string) bool, now time.Time) *api.TierStatus {
+func lostAmong(nodes []*api.NodeInfo) func(node string) bool {
+	return func(name string) bool {
+		return slices.ContainsFunc(nodes, func(n *api.NodeInfo) bool { return !n.GetAlive() && n.GetName() == name })
+	}
+}
+
+// tierOf is Tier for a cluster whose guests may have finished, so that it no longer works.
+func tierOf(c store.Cluster, plan spec.Schedule, works bool, lost func(string) bool, now time.Time) *api.TierStatus {
 	t := c.Tier
 	if plan.Transient == spec.Never && len(t.Kept) == 0 && t.Draining.Epoch == 0 {
 		return nil
@@ -37,7 +43,7 @@ func tierOf(c store.Cluster, plan spec.Schedule, lost func(node string) bool, no
 	if t.Draining.Epoch != 0 {
 		out.DrainingId = record.ID(c.Name, t.Draining.Epoch)
 	}
-	if plan.Transient == spec.Never || c.State != api.ClusterState_CLUSTER_STATE_RUNNING {
+	if plan.Transient == spec.Never || !works {
 		return out
 	}
 	for _, node := range c.Holders() {

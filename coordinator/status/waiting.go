@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/record"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
@@ -11,8 +12,9 @@ import (
 
 // recorded returns the state of a cluster and its reason, as far as they follow from its record.
 func recorded(c store.Cluster) (_ api.ClusterState, reason string) {
-	if !c.Waits() || !c.AtRest() {
-		return c.State, c.Reason
+	state, _ := life.Shown(c)
+	if life.Of(c) != life.Waiting {
+		return state, c.Reason
 	}
 	texts := []string{fmt.Sprintf("saved as %s, because node %s was drained", waitsWith(c), c.Waiting.Node)}
 	if _, transient := c.Tier.Find(c.Waiting.Checkpoint); transient {
@@ -21,10 +23,10 @@ func recorded(c store.Cluster) (_ api.ClusterState, reason string) {
 	if c.Waiting.Reason != "" {
 		texts = append(texts, c.Waiting.Reason)
 	}
-	if c.State == api.ClusterState_CLUSTER_STATE_BROKEN {
+	if life.HasRemains(c) {
 		texts = append(texts, "guests may remain: "+c.Reason)
 	}
-	return api.ClusterState_CLUSTER_STATE_WAITING, strings.Join(texts, "; ")
+	return state, strings.Join(texts, "; ")
 }
 
 // waitsWith returns api.Cluster.WaitsWith.

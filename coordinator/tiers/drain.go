@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fermata/coordinator/history"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/record"
 	"fermata/coordinator/store"
@@ -59,7 +60,7 @@ func (t *Tiers) Drain(ctx context.Context, cluster, by string, progress func(*ap
 		return nil, Untried(err)
 	}
 	wanted, _ := asked.Tier.Newest()
-	runs := asked.State == api.ClusterState_CLUSTER_STATE_RUNNING
+	runs := life.Of(asked).Up()
 	completes := by == history.Automatic && runs && asked.Tier.Draining.Epoch != 0
 	if completes {
 		wanted = asked.Tier.Draining // the schedule decides about the next one
@@ -310,6 +311,6 @@ func (t *Tiers) failed(ctx context.Context, cluster string, k tier.Checkpoint, c
 func (t *Tiers) needless(c store.Cluster, k tier.Checkpoint, cause error) bool {
 	_, kept := c.Tier.Find(k.Epoch)
 	waits := k.Label != "" && errors.Is(cause, ErrOutOfReach) && t.Clock.Since(k.Begun) < labelPatience &&
-		c.State == api.ClusterState_CLUSTER_STATE_RUNNING // otherwise no direct checkpoint can stand in for later drains
+		life.Of(c).Up() // otherwise no direct checkpoint can stand in for later drains
 	return !kept && !waits && (c.Tier.Base > k.Epoch || c.Since > k.Epoch)
 }

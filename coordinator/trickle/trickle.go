@@ -14,13 +14,13 @@ import (
 
 	"fermata/coordinator/archive"
 	"fermata/coordinator/internal/duty"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/nodeconn"
 	"fermata/coordinator/rounds"
 	"fermata/coordinator/schedule"
 	"fermata/coordinator/spec"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
-	"fermata/protocol/api"
 	"fermata/protocol/round"
 )
 
@@ -59,7 +59,7 @@ func (t *trickle) tend(ctx context.Context) (next time.Time, err error) {
 	}
 	t.round = c.Trickle
 	s, err := spec.Stored(c.Name, c.Spec)
-	if err != nil || s.Policies.Checkpoint.Trickle == spec.Never || c.State != api.ClusterState_CLUSTER_STATE_RUNNING {
+	if err != nil || s.Policies.Checkpoint.Trickle == spec.Never || !life.Of(c).Up() {
 		return next, t.end(ctx)
 	}
 	if t.round.Epoch < c.Since || !t.round.After.Equal(c.Checkpoints.Last) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/status"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
@@ -32,7 +33,7 @@ func (s Site) clusterRow(c store.Cluster, heard status.Heard, plans map[string]s
 	if newest, ok := c.Tier.Newest(); ok {
 		row.Transient = s.ago(newest.Begun)
 	}
-	if c.State == api.ClusterState_CLUSTER_STATE_RUNNING && !standing.Finished {
+	if life.Of(c).Up() && !standing.Finished {
 		row.Guests = len(c.Assignments)
 	}
 	warning := standing.Tier.GetDrainProblem()

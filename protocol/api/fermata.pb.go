@@ -3862,7 +3862,8 @@ type DrainedCluster struct {
 	Final         bool                   `protobuf:"varint,5,opt,name=final,proto3" json:"final,omitempty"`                                  // as in Checkpoint
 	NotFinal      string                 `protobuf:"bytes,6,opt,name=not_final,json=notFinal,proto3" json:"not_final,omitempty"`             // likewise
 	NotDurable    bool                   `protobuf:"varint,7,opt,name=not_durable,json=notDurable,proto3" json:"not_durable,omitempty"`      // the checkpoint is only in the tiers so far
-	Left          string                 `protobuf:"bytes,8,opt,name=left,proto3" json:"left,omitempty"`                                     // why a drain with within_ms had nothing to save
+	Left          string                 `protobuf:"bytes,8,opt,name=left,proto3" json:"left,omitempty"`                                     // why the drain had nothing to save
+	Warnings      []string               `protobuf:"bytes,9,rep,name=warnings,proto3" json:"warnings,omitempty"`                             // of the checkpoint that the drain has taken
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3951,6 +3952,13 @@ func (x *DrainedCluster) GetLeft() string {
 		return x.Left
 	}
 	return ""
+}
+
+func (x *DrainedCluster) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 type ForgetNodeRequest struct {
@@ -14046,7 +14054,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x126\n" +
 	"\bclusters\x18\x02 \x03(\v2\x1a.fermata.v1.DrainedClusterR\bclusters\x120\n" +
 	"\x05parts\x18\x03 \x03(\v2\x1a.fermata.v1.DrainedClusterR\x05parts\x12\x1b\n" +
-	"\twithin_ms\x18\x04 \x01(\x04R\bwithinMs\"\xe5\x01\n" +
+	"\twithin_ms\x18\x04 \x01(\x04R\bwithinMs\"\x81\x02\n" +
 	"\x0eDrainedCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
 	"\rcheckpoint_id\x18\x02 \x01(\tR\fcheckpointId\x12\x18\n" +
@@ -14056,7 +14064,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\tnot_final\x18\x06 \x01(\tR\bnotFinal\x12\x1f\n" +
 	"\vnot_durable\x18\a \x01(\bR\n" +
 	"notDurable\x12\x12\n" +
-	"\x04left\x18\b \x01(\tR\x04left\"'\n" +
+	"\x04left\x18\b \x01(\tR\x04left\x12\x1a\n" +
+	"\bwarnings\x18\t \x03(\tR\bwarnings\"'\n" +
 	"\x11ForgetNodeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x11\n" +
 	"\x0fForgetNodeReply\"\x17\n" +

@@ -29,6 +29,8 @@ type Drained struct {
 	Final        bool   `json:"final"`                 // its guests have not run after that checkpoint
 	NotFinal     string `json:"not_final,omitempty"`   // why they may have
 	NotDurable   bool   `json:"not_durable,omitempty"` // the checkpoint is only in the tiers so far
+
+	Warnings []string `json:"warnings,omitempty"` // of the checkpoint
 }
 
 // Handed is another cluster of whose transient checkpoints a drained node had parts.
@@ -45,7 +47,7 @@ func OfDrain(m *api.DrainReport) Drain {
 		return Drained{
 			Name: c.GetName(), Moved: c.GetProblem()+c.GetWaiting()+c.GetLeft() == "", CheckpointID: c.GetCheckpointId(),
 			Problem: c.GetProblem(), Waiting: c.GetWaiting(), Final: c.GetFinal(), NotFinal: c.GetNotFinal(),
-			NotDurable: c.GetNotDurable(), Left: c.GetLeft(),
+			NotDurable: c.GetNotDurable(), Left: c.GetLeft(), Warnings: c.GetWarnings(),
 		}
 	}, func(c Drained) string { return c.Name })
 	for _, c := range m.GetParts() {
@@ -62,6 +64,9 @@ func (c Drained) problems() string {
 	}
 	if c.NotFinal != "" {
 		all = append(all, "not final, so some work is repeated: "+c.NotFinal)
+	}
+	for _, warning := range c.Warnings {
+		all = append(all, "warning: "+warning)
 	}
 	return strings.Join(slices.DeleteFunc(all, func(s string) bool { return s == "" }), "; ")
 }
