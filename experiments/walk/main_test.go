@@ -45,11 +45,11 @@ func prepared(t *testing.T, args ...string) options {
 }
 
 // TestWalk is the short form of the long tests. A busy machine takes fewer steps in its minute, so it runs beside no
-// other, and goes on until it has taken enough.
+// other, and goes on until it has taken enough. It leaves out what takes seconds, or needs more of the machine.
 func TestWalk(t *testing.T) {
 	const enough = 25
 	o := prepared(t, "-for", "1m", "-at-least", strconv.Itoa(enough), "-seeds", "100", "-steps", "50",
-		"-without", contained)
+		"-without", contained+",busy,disk-repository,cgroups,deaf-guest,power-off,tight-pause")
 	r, err := walkSeeds(t.Context(), o, t.Output())
 	r.print(t.Output())
 	if err != nil {

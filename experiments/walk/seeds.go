@@ -110,6 +110,11 @@ func walkIn(ctx context.Context, cfg walker.Config, progress io.Writer) (out out
 		return out, err
 	}
 	defer log.Close()
+	if cfg.Settings.Cgroups {
+		if cfg.Cgroup = newCgroup(); cfg.Cgroup != "" {
+			defer func() { err = errors.Join(err, removeCgroup(cfg.Cgroup)) }()
+		}
+	}
 	request, err := json.Marshal(cfg)
 	if err != nil {
 		return out, err

@@ -167,7 +167,7 @@ func (b *Budget) newTracker(fd *uffd.FD, regions []*region) *Tracker {
 	t := &Tracker{fd: fd, faults: fd, budget: b, regions: regions, served: make(chan error, 1)}
 	t.ahead, t.mendTime = make(chan aheadJob, aheadQueue), mendTime
 	t.leastHot = threshold.Choose[int64](leastHot, 2*chunkBytes)
-	t.stripes = stripesOf(regions, stripeChunks)
+	t.stripes = stripesOf(regions, threshold.Choose(stripeChunks, 3))
 	chunks := 0
 	for _, r := range regions {
 		chunks += len(r.chunks)

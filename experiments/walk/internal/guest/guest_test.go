@@ -50,7 +50,7 @@ func boot(t *testing.T, kernel string, shape Shape) *machine {
 	go func() {
 		frame := make([]byte, 1<<16)
 		for n, err := cable.Read(frame); err == nil; n, err = cable.Read(frame) {
-			if !m.drop.Swap(false) {
+			if _, ours := StampOf(frame[:n]); !ours || frame[0] == 0xff || !m.drop.Swap(false) {
 				_, _ = cable.Write(frame[:n]) // the guest would notice
 			}
 		}

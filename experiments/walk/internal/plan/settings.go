@@ -33,11 +33,14 @@ type Settings struct {
 	Encrypt        bool
 	CaptureMiB     int
 	Spill          bool
+	SpillMiB       int
 	Compression    string
 	StorageMiBPerS int
 	LazyMiBPerS    int
 
-	SmallThresholds bool // see package threshold
+	RepositoryOnDisk bool
+	Cgroups          bool // where the machine allows them
+	SmallThresholds  bool // see package threshold
 
 	Guests   int
 	GuestMiB int
@@ -61,6 +64,7 @@ func (s Settings) InContainers(seed uint64) Settings {
 	r := rand.New(rand.NewPCG(seed, containerStream))
 	s.Container, s.Gateway, s.Guests, s.GuestMiB = true, true, 2, 128
 	s.Shape = guest.Shape{CPUs: min(s.Shape.CPUs, 2)}
+	s.CaptureMiB, s.SpillMiB = max(s.CaptureMiB, 8), 0
 	s.ChangesMiB, s.Hooks = Pick(r, 64, 32<<10), r.IntN(2) == 0
 	s.TierMiB, s.StorageMiBPerS, s.LazyMiBPerS = 4*s.TierMiB, 8*s.StorageMiBPerS, 8*s.LazyMiBPerS
 	return s

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"hash/fnv"
 	"math/rand/v2"
 	"slices"
@@ -33,6 +34,11 @@ var traits = []trait{
 	{"excluded-memory", 3, func(s *Settings, _ *rand.Rand) { s.Shape.Excluded = true }},
 	{"avx", 3, func(s *Settings, _ *rand.Rand) { s.AVX = true }},
 	{"small-thresholds", 2, func(s *Settings, _ *rand.Rand) { s.SmallThresholds = true }},
+	{"small-capture", 4, func(s *Settings, r *rand.Rand) { // writers wait for the sweep, or for a spill that fills up
+		s.CaptureMiB, s.SpillMiB, s.StorageMiBPerS = Pick(r, 4, 6), Pick(r, 0, 0, 4), cmp.Or(s.StorageMiBPerS, 16)
+	}},
+	{"disk-repository", 6, func(s *Settings, _ *rand.Rand) { s.RepositoryOnDisk = true }},
+	{"cgroups", 3, func(s *Settings, _ *rand.Rand) { s.Cgroups = true }},
 	{"huge-pages", 0, func(s *Settings, _ *rand.Rand) { s.Nodes = []Memory{Anonymous, Huge, Anonymous} }},
 }
 

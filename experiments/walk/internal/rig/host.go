@@ -38,7 +38,7 @@ func (h *Host) connect() error {
 		return err
 	}
 	h.anchor = strconv.Itoa(anchor.Process.Pid)
-	return run(exec.Command("sh", "-ec", cableScript, h.anchor, "to-"+h.Name, h.address))
+	return run(exec.Command("sh", "-ec", cableScript+outsideScript, h.anchor, "to-"+h.Name, h.address))
 }
 
 // command returns a command that runs on the host.

@@ -37,7 +37,8 @@ func enter() error {
 	if !IsIsolated() {
 		return errors.New("a rig needs namespaces of its own")
 	}
-	return run(exec.Command("sh", "-ec", "mount -t proc proc /proc; ip link add hub up type bridge"))
+	return run(exec.Command("sh", "-ec",
+		"mount -t proc proc /proc; ip link add hub up type bridge; ip link add outside up type bridge"))
 }
 
 // run runs a tool, and returns its output as part of an error.

@@ -101,3 +101,19 @@ func (h *Host) OpenFiles() (files []string) {
 	}
 	return files
 }
+
+func (h *Host) cgroup() string {
+	if h.rig.cfg.Cgroup == "" {
+		return "none"
+	}
+	return filepath.Join(h.rig.cfg.Cgroup, h.Name)
+}
+
+// Cgroups returns the control groups that the host has made for guests.
+func (h *Host) Cgroups() (groups []string) {
+	files, _ := filepath.Glob(h.cgroup() + "/*/cgroup.procs") // the pattern is valid
+	for _, file := range files {
+		groups = append(groups, filepath.Base(filepath.Dir(file)))
+	}
+	return groups
+}

@@ -29,9 +29,11 @@ type Config struct {
 	Dir     string // for the logs; exists
 	Lease   time.Duration
 	Encrypt bool
-	Ceph    bool // the repository is on CephFS, and not on a tmpfs
-	TierMiB int  // 0: no tiers
-	NodeMiB int  // the memory that each node offers
+	Ceph    bool   // the repository is on CephFS, and not on a tmpfs
+	OnDisk  bool   // it is in Dir
+	Cgroup  string // a control group in which the nodes make those of their guests; optional
+	TierMiB int    // 0: no tiers
+	NodeMiB int    // the memory that each node offers
 	Nodes   []NodeConfig
 
 	ContainerKernel string // the site's, as a name for Path; optional
@@ -140,7 +142,7 @@ state_dir: %s
 memory_dir: %s
 jobs_dir: %s
 allowed_paths: [%s]
-cgroup: none
+bridges: {outside: br0}
 memory_mib: %d
 qemu: %s
 `
@@ -160,6 +162,7 @@ func (r *Rig) configure() error {
 		settings := fmt.Sprintf(nodeSettings,
 			n.Name, n.address, r.Head.address, n.Dir(State), n.Dir(Memory), r.Path(n.Name, "jobs"), r.Path(), r.cfg.NodeMiB,
 			r.Path(result.QEMU))
+		settings += "cgroup: " + n.cgroup() + "\n"
 		if r.cfg.TierMiB > 0 {
 			settings += fmt.Sprintf("tier: {dir: %s, size_mib: %d}\n", n.Dir(Tier), r.cfg.TierMiB)
 		}

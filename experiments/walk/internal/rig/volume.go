@@ -20,12 +20,16 @@ const (
 	State      Volume = "state"
 	Memory     Volume = "memory"
 	Tier       Volume = "tier"
+	Spill      Volume = "/var/tmp" // of the machine, because it must be on a disk; only for Hide
 )
 
 const roomy = "size=4g"
 
 // Dir returns the directory of a volume.
 func (h *Host) Dir(v Volume) string {
+	if v == Spill {
+		return string(v)
+	}
 	if v == Repository {
 		return h.rig.Path(string(v))
 	}
@@ -37,6 +41,9 @@ func (r *Rig) mount() error {
 		return err
 	}
 	err := mountTmpfs(r.Head.Dir(Repository), "")
+	if disk := filepath.Join(r.cfg.Dir, string(Repository)); r.cfg.OnDisk && err == nil {
+		err = errors.Join(os.Mkdir(disk, 0o700), unix.Mount(disk, r.Head.Dir(Repository), "", unix.MS_BIND, ""))
+	}
 	for i, n := range r.Nodes {
 		pages := ""
 		if r.cfg.Nodes[i].HugePages {

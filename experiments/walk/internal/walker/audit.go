@@ -88,6 +88,9 @@ func (w *walker) windUp(ctx context.Context, openFiles []int) error {
 			return err
 		}
 	}
+	if err := w.seekSecret(); err != nil {
+		return err
+	}
 	w.readsAll = true
 	if err := w.audit(ctx, a.rand, 4); err != nil {
 		return err
@@ -111,6 +114,9 @@ func (w *walker) windUp(ctx context.Context, openFiles []int) error {
 			ofBranches := filesOf(branchPrefix, h, rig.State)
 			if files := slices.Concat(h.Files(rig.Memory), h.Files(rig.Tier), ofBranches); len(files) > 0 {
 				return fmt.Errorf("%s still has %v", h.Name, files)
+			}
+			if groups := h.Cgroups(); len(groups) > 0 {
+				return fmt.Errorf("%s still has the control groups %v", h.Name, groups)
 			}
 			if files := h.OpenFiles(); len(files) > openFiles[i]+spareFiles {
 				return fmt.Errorf("the daemon of %s began with %d open files, and has %v", h.Name, openFiles[i], files)

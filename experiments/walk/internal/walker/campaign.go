@@ -43,8 +43,10 @@ func startCampaign(mode campaign.Mode) func(*act) error {
 			c.Timeout = a.patience().String()
 		}
 		c.Checkpoint = a.recent(slices.DeleteFunc(a.stable(), func(source model.Checkpoint) bool {
-			mayBoot := func(g string) bool { return slices.Contains(a.model.Stamps(source.ID, g), 0) }
-			return slices.ContainsFunc(a.guests, mayBoot)
+			return slices.ContainsFunc(a.guests, func(g string) bool { // it may boot, or be off
+				stamps := a.model.Stamps(source.ID, g)
+				return slices.Contains(stamps, 0) || slices.Contains(stamps, offStamp)
+			})
 		}))
 		if c.Checkpoint == "" || mode == campaign.Crashes && !a.Settings.HasDisks() {
 			return errSkipped

@@ -65,17 +65,20 @@ var disturbances = []disturbance{
 	{"delete prune export-import retention campaign-clean", 0, either(busy, missing)},
 	{"export-import", 0, exits(statusExists)},
 	{"rollback move restart branch boot final node-drain node-leave no-room delete-cluster down", foils, gone},
+	{"step-clock power-off", foils, gone},
 	{"replace-image", foils, either(gone, exits(statusMismatch))},
 	{"campaign-run campaign-explore campaign-crashes", foils, either(busy, noRoom)},
 
-	{"inject-wire", 0, either(busy, noLogin)},
+	{"inject-wire inject-filtered", 0, either(busy, noLogin)},
+	{"deaf-guest", 0, overdue}, // a cut waits for it
+	{"spill-fails", foils, mentions("spill")},
 	{"kill-gateway", lingers, either(noLogin, mentions("gateway"))},
 	{"inject-guest inject-freeze inject-disk inject-reset lose-writes reboot kill-sentry", holds | foils, gone},
 	{"kill-qemu kill-filler", holds | foils | lingers, either(gone, mentions("filler"))},
 	{"kill-watchdog", lingers, mentions("watchdog")},
 
 	{"cancel failpoint", 0, either(interrupted, mentions("failpoint"))},
-	{"cancel failpoint freeze cut-off kill-coordinator kill-agent", holds | lingers, silent},
+	{"cancel failpoint freeze cut-off kill-coordinator kill-agent upgrade", holds | lingers, silent},
 	{"kill-coordinator failpoint", 0, missing}, // it has forgotten an operation, or has done it before it could answer
 	{"kill-data-plane", holds | lingers, either(silent, mentions("data plane"))},
 	{"kill-node", holds | foils | lingers, either(gone, mentions("data plane|watchdog|filler"))},

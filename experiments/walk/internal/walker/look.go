@@ -181,7 +181,9 @@ func (w *walker) noteEvent(e *api.HistoryEntry) {
 	case "checkpoint-dropped":
 		t.Dropped = append(t.Dropped, e.GetText())
 	case history.Damage:
-		t.Damage = append(t.Damage, "an event says: "+e.GetText())
+		if !strings.HasPrefix(e.GetCluster(), harmedPrefix) {
+			t.Damage = append(t.Damage, "an event says: "+e.GetText())
+		}
 	case history.NodeLost:
 		t.mayFall, t.Away, w.disturbed = true, append(t.Away, e.GetNode()), time.Now()
 	case history.Recovery + history.Done, history.Recovery + history.Failed:

@@ -32,31 +32,35 @@ func (w *walker) probeAll(ctx context.Context, work guest.Work) error {
 	stamp := w.nextStamp()
 	w.log("  stamp %d", stamp)
 	for _, c := range w.clusters {
-		all, hopeful := errgroup.WithContext(ctx) // nobody hears from a guest that has missed the stamp
-		for _, g := range c.GetGuests() {
-			all.Go(func() error {
-				// A new stamp whose answer gets lost would wipe out the evidence.
-				if _, err := w.probe(ctx, c, g, 0, 0); err != nil {
-					return err
-				}
-				a, err := w.probe(ctx, c, g, stamp, work|w.dueCheck(c, g))
-				if err != nil || a.Heard == stamp {
-					return err
-				}
-				hearing, cancel := context.WithTimeoutCause(hopeful, w.patience()/10,
-					fmt.Errorf("guest %s of %s gets no frames", g.GetName(), c.GetName()))
-				defer cancel()
-				return wait.Backoff(hearing, 20*time.Millisecond, 200*time.Millisecond, func() (bool, error) {
-					a, err := w.probe(ctx, c, g, 0, 0)
-					return a.Heard == stamp, err
-				})
-			})
-		}
-		if err := all.Wait(); err != nil {
+		if err := w.probeCluster(ctx, c, stamp, work); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (w *walker) probeCluster(ctx context.Context, c *api.Cluster, stamp guest.Stamp, work guest.Work) error {
+	all, hopeful := errgroup.WithContext(ctx) // nobody hears from a guest that has missed the stamp
+	for _, g := range c.GetGuests() {
+		all.Go(func() error {
+			// A new stamp whose answer gets lost would wipe out the evidence.
+			if _, err := w.probe(ctx, c, g, 0, 0); err != nil {
+				return err
+			}
+			a, err := w.probe(ctx, c, g, stamp, work|w.dueCheck(c, g))
+			if err != nil || a.Heard == stamp {
+				return err
+			}
+			hearing, cancel := context.WithTimeoutCause(hopeful, w.patience()/10,
+				fmt.Errorf("guest %s of %s gets no frames", g.GetName(), c.GetName()))
+			defer cancel()
+			return wait.Backoff(hearing, 20*time.Millisecond, 200*time.Millisecond, func() (bool, error) {
+				a, err := w.probe(ctx, c, g, 0, 0)
+				return a.Heard == stamp, err
+			})
+		})
+	}
+	return all.Wait()
 }
 
 // dueCheck makes each incarnation of a guest read all that it has, once that has arrived. Reading it earlier would

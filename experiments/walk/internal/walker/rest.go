@@ -107,6 +107,9 @@ func (w *walker) settle(ctx context.Context) error {
 		if recovery.GetAttempts() > maxAttempts && recoversItself(c) {
 			return cmp.Or(a.setRecovery(true), errRepaired)
 		}
+		if hasFinished(c) {
+			return a.revive(c)
+		}
 		if c.GetState() == api.ClusterState_CLUSTER_STATE_RUNNING && len(c.GetLeftovers()) == 0 &&
 			recovery.GetPhase() != "pending" {
 			continue

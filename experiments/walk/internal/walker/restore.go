@@ -22,6 +22,8 @@ func (a *act) restart() error {
 	return a.restore("restart", a.source(), a.loading()+a.pick("", a.placement()))
 }
 
+func (a *act) stepClock() error { return a.restore("rollback", a.source(), "--step-clock") }
+
 func (a *act) dryRun() error { return a.try(a.source(), a.pick("", a.placement())) }
 
 // try checks that the cluster could be rolled back.

@@ -23,8 +23,12 @@ func (a *act) checkpoint() error { return a.take(a.checkpointFlags()) }
 func (a *act) transient() error { return a.take("--transient", a.pick("", a.checkpointFlags())) }
 
 // take takes a checkpoint.
-func (a *act) take(flags ...string) error {
-	rep, err := a.call(command{line: "checkpoint " + a.cluster + " " + strings.Join(flags, " "), reports: true})
+func (a *act) take(flags ...string) error { return a.takeUnless(nil, flags...) }
+
+// takeUnless is take for a checkpoint that may fail with an excuse.
+func (a *act) takeUnless(excuse reason, flags ...string) error {
+	line := "checkpoint " + a.cluster + " " + strings.Join(flags, " ")
+	rep, err := a.call(command{line: line, reports: true, excuse: excuse})
 	if err != nil {
 		return err
 	}

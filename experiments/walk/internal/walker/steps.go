@@ -74,6 +74,17 @@ var steps = []step{
 	{"delete-cluster", plan.Work, 4, saved | undrained | claims | onRepo, drainPoints, (*act).deleteCluster},
 	{"down", plan.Work, 4, saved | undrained | claims | onRepo | onLazy, drainPoints, (*act).down},
 	{"reboot", plan.Work, 3, onRound, nil, (*act).reboot},
+	{"power-off", plan.Work, 3, onRound, nil, (*act).powerOff},
+	{"move-base", plan.Solo, 2, 0, nil, (*act).moveBase},
+	{"mistakes", plan.Solo, 2, saved, nil, (*act).mistakes},
+
+	{"tight-pause", plan.Solo, 1, 0, nil, (*act).tightPause},
+	{"odd-machine", plan.Solo, 1, 0, nil, (*act).oddMachine},
+	{"uplink", plan.Solo, 1, 0, nil, (*act).uplink},
+	{"bridged", plan.Solo, 1, 0, nil, (*act).bridged},
+	{"adopt", plan.Solo, 1, 0, nil, (*act).adopt},
+	{"remove-image", plan.Solo, 1, 0, nil, (*act).loseStoredImage},
+	{"damage-pack", plan.Solo, 1, 0, nil, (*act).damagePack},
 
 	{"delete", plan.Work, 8, saved | onRepo, nil, (*act).deleteCheckpoint},
 	{"prune", plan.Work, 16, saved | staple | reveals, nil, (*act).prune},
@@ -85,6 +96,7 @@ var steps = []step{
 	{"replace-image", plan.Work, 10, contained | staple | saved | claims | onLazy, restorePoints, (*act).replaceImage},
 	{"lose-image", plan.Solo, 6, contained | staple, nil, (*act).loseImage},
 	{"purge-cache", plan.Solo, 6, contained | staple, nil, (*act).purgeCache},
+	{"step-clock", plan.Work, 3, contained | saved | claims, restorePoints, (*act).stepClock},
 	{"login", plan.Work, 8, contained | staple | onRound, nil, (*act).login},
 	{"job", plan.Solo, 3, contained | staple, nil, (*act).job},
 	{"own-job", plan.Solo, 2, contained | staple, nil, (*act).ownJob},
@@ -95,6 +107,7 @@ var steps = []step{
 	{"campaign-clean", plan.Work, 2, onRepo, nil, (*act).cleanCampaign},
 
 	{"inject-wire", plan.Work, 6, lasts | onRound, nil, (*act).injectWire},
+	{"inject-filtered", plan.Work, 3, lasts | onRound, nil, (*act).injectFiltered},
 	{"inject-guest", plan.Work, 3, lasts, nil, (*act).injectGuest},
 	{"inject-disk", plan.Work, 4, lasts | onRound, nil, (*act).injectDisk},
 	{"inject-reset", plan.Work, 3, lasts, nil, (*act).injectReset},
@@ -105,6 +118,9 @@ var steps = []step{
 	{"cancel", plan.Rider, 24, staple | leads | onRound, nil, (*act).cancel},
 	{"failpoint", plan.Rider, 24, leads | onRound, nil, (*act).failAtPoint},
 	{"slow-storage", plan.Rider, 48, staple | leads | onFinal, nil, (*act).slowStorage},
+	{"spill-fails", plan.Rider, 12, leads | onRound, nil, (*act).failSpill},
+	{"deaf-guest", plan.Fault, 4, lasts | onRound, nil, (*act).deafGuest},
+	{"upgrade", plan.Fault, 5, onRound, nil, (*act).upgrade},
 	{"kill-coordinator", plan.Fault, 2, 0, nil, kill(rig.Coordinator)},
 	{"kill-agent", plan.Fault, 4, 0, nil, kill(rig.Agent)},
 	{"kill-data-plane", plan.Fault, 2, 0, nil, kill(rig.DataPlane)},
@@ -151,6 +167,7 @@ func (w *walker) options() (all []plan.Option) {
 			s.weight, s.traits = favouredWeight, s.traits|staple
 		}
 		possible := (s.traits&tiered == 0 || w.Settings.TierMiB > 0) && (s.traits&contained == 0 || w.Settings.Container)
+		possible = possible && (s.name != "repo-full" || !w.rigConfig().OnDisk)
 		if possible && (s.traits&ceph == 0 || w.Ceph) && !slices.Contains(w.Without, s.name) {
 			all = append(all, plan.Option{
 				Name: s.name, Role: s.role, Weight: s.weight, Subjects: uint(s.traits & everySubject),

@@ -28,6 +28,7 @@ type Config struct {
 	GuestDir        string // of "make guests"
 	Dir             string // for the logs
 	Counters        string // the GOCOVERDIR of a binary that counts; optional
+	Cgroup          string // an empty control group for the guests; optional
 	Accel           string
 	Slow            int  // factor for the lease and all time limits
 	Ceph            bool // the repository is on CephFS

@@ -67,10 +67,30 @@ static void send(struct card *c) {
 	virtio_offer(&c->out, at);
 }
 
+/* IP packets are for the faults that look into frames. Nobody reads them. They are UDP, TCP or ICMP, of both versions,
+   between the ports 7 or 8. */
+static void send_packet(struct card *c) {
+	static const u8 protocols[] = {17, 17, 6, 6, 1};
+	u32 at = c->out.offered.index % slots, six = draw() % 2, length = SMALL - ETHERNET;
+	struct frame *f = (struct frame *)(c->sent + at * slot);
+	u8 *ip = f->to + ETHERNET, *transport = ip + (six ? 40 : 20);
+	fill((u32 *)f, (VIRTIO + SMALL) / 4, 0);
+	for (int i = 0; i < 6; i++) f->from[i] = f->to[i] = c->address[i];
+	f->to[5] = c->address[5] % c->address[4] + 1, f->type = six ? 0xdd86 : 0x0008;
+	ip[0] = six ? 0x60 : 0x45, ip[six ? 5 : 3] = six ? length - 40 : length, ip[six ? 6 : 9] = protocols[draw() % 5];
+	transport[1] = transport[3] = 7 + draw() % 2, transport[5] = ip + length - transport;
+	transport[6] = 1, transport[12] = 0x50; /* UDP has a checksum, and TCP no options */
+	c->out.buffers[at] = (struct buffer){(u32)f, VIRTIO + SMALL, 0, 0};
+	virtio_offer(&c->out, at);
+}
+
+static int has_room(const struct card *c) { return (u16)(c->out.offered.index - c->out.used.index) < slots; }
+
 void frames_send(void) {
 	u32 burst = shape.busy || lasting & FLOOD ? 8 : 3;
 	for (struct card *c = cards; c < cards + shape.cards; c++) {
-		for (u32 n = 0; n < burst && (u16)(c->out.offered.index - c->out.used.index) < slots; n++) send(c);
+		if (has_room(c)) send_packet(c);
+		for (u32 n = 0; n < burst && has_room(c); n++) send(c);
 		virtio_notify(&c->out);
 	}
 }

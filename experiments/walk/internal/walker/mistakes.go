@@ -1,0 +1,77 @@
+package walker
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fermata/experiments/walk/internal/model"
+	"fermata/experiments/walk/internal/plan"
+)
+
+// wrongCommands are an operator's mistakes with a running cluster that has a checkpoint. $ stands for its name.
+var wrongCommands = []string{
+	"cluster start $", "cluster delete $", "restart $", "release $", "checkpoint nobody", "restart nobody",
+	"rollback $ --from $@999999", "rollback $ --on g1=nowhere", "rollback $ --on nobody=n1", "branch $@999999 --as fresh",
+	"checkpoints delete $@999999", "checkpoints drain nobody", "cluster stop nobody", "cluster delete nobody",
+	"inject $ drop --guests nobody --for 1s", "inject $ drop --network nowhere --for 1s", "node drain nowhere",
+	"adopt nobody g1=n1:/run/lock/nothing.qmp",
+}
+
+// wrongKeys are those of a guest that no node can start.
+var wrongKeys = []string{
+	"memory: 1TiB, kernel: kernel", "memory: 16MiB, kernel: nothing", "memory: 16MiB, kernel: /etc/passwd",
+	"memory: 16MiB, kernel: kernel, huge_pages: true", "memory: 16MiB, kernel: kernel, node: nowhere",
+	"memory: 16MiB, kernel: kernel, vcpus: 255, pin: true", "memory: 16MiB, kernel: kernel, machine: pc-q35-99.0",
+	"memory: 16MiB, kernel: kernel, cpu: Nothing", "memory: 16MiB, kernel: kernel, initrd: nothing",
+	"memory: 16MiB, kernel: kernel, disks: [{name: d, image: nothing}]",
+	"memory: 16MiB, kernel: kernel, disks: [{name: d, path: nothing, format: raw}]",
+	"memory: 16MiB, kernel: kernel, disks: [{name: d, path: base.raw, format: qcow2}]",
+	"memory: 16MiB, kernel: kernel, disks: [{name: d, path: base.raw, format: raw, size: 1MiB}]",
+	"memory: 16MiB, kernel: kernel, disks: [{name: d, image: base, size: 1MiB}]",
+	"memory: 16MiB, kernel: kernel, excluded_memory: [{start: 0x20000000, size: 1MiB}]",
+}
+
+// mistakes makes some. Each must be refused, and the guests must not notice.
+func (a *act) mistakes() error {
+	lines := slices.Clone(wrongCommands)
+	if id := a.recent(a.stable()); id != "" {
+		lines = append(lines, "branch "+id+" --as $")
+	}
+	if !a.Settings.Container { // they have no guest agent
+		lines = append(lines, "rollback $ --step-clock")
+	}
+	for range 5 {
+		if err := a.mustRefuse(strings.ReplaceAll(a.pick(lines...), "$", a.cluster)); err != nil {
+			return err
+		}
+	}
+	for range 3 {
+		if err := a.visitor(a.newName(visitorPrefix)).startWrong(plan.Pick(a.rand, wrongKeys...)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// startWrong checks that a wrong cluster is refused when it is created or started, and can be removed.
+func (a *act) startWrong(keys string) error {
+	err := a.createFrom(fmt.Sprintf("name: %s\nguests: [{name: g1, accel: %s, %s}]\n", a.cluster, a.Accel, keys))
+	if r, refused := errors.AsType[*refusal](err); refused && r.status > 1 {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return inTurn(func() error { return a.mustRefuse("cluster start " + a.cluster) }, a.dismiss)
+}
+
+// mustRefuse runs a command that must fail with a status that tells why.
+func (a *act) mustRefuse(line string) error {
+	_, err := a.call(command{line: line, excuse: func(r *refusal) bool { return r.status > 1 }})
+	if err == nil {
+		return model.FailedStep.Found("fermata %s was not refused", line)
+	}
+	return unexcused(err)
+}

@@ -1,0 +1,80 @@
+package walker
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"fermata/experiments/walk/internal/guest"
+	"fermata/experiments/walk/internal/model"
+	"fermata/experiments/walk/internal/rig"
+)
+
+// outsideVisitor describes guests whose network has a key for the bridge to the outside. Busy ones send to all.
+func (a *act) outsideVisitor(key, more string) blueprint {
+	b := a.newVisitor(visitorPrefix)
+	b.Shape.Busy, b.Shape.MTU, b.Shape.Cards, b.networkKeys = true, 1500, 1, ", "+key+": "+rig.Outside+more
+	return b
+}
+
+// bridged saves and restores guests whose frames Fermata does not see, and may therefore lose.
+func (a *act) bridged() error {
+	a.note(func(t *turn) { t.Lossy = true })
+	return a.visit(a.outsideVisitor("bridge", ""), func(v *act) error {
+		return inTurn(func() error { return v.take() }, v.question, v.backAndQuestion)
+	})
+}
+
+// uplink listens outside a cluster. What its guests send after their newest checkpoint may arrive only if the policy
+// allows everything. With a policy that holds frames, it must arrive after the next one.
+func (a *act) uplink() error {
+	policy := a.pick("drop", "allow", "hold-until-durable", "hold-until-durable")
+	station, err := a.rig.Listen()
+	if err != nil {
+		return err
+	}
+	defer station.Close()
+	var heard []guest.Stamp
+	hears := func(stamp guest.Stamp) bool {
+		for _, frame := range station.Frames() {
+			if s, ok := guest.StampOf(frame); ok && !slices.Contains(heard, s) {
+				heard = append(heard, s)
+			}
+		}
+		return slices.Contains(heard, stamp)
+	}
+	return a.visit(a.outsideVisitor("uplink", ", outside: "+policy), func(v *act) error {
+		for _, next := range []func() error{v.question, v.backAndQuestion} {
+			stamp := v.stamp
+			if err := station.Send(guest.Noise(len(v.guests))...); err != nil {
+				return err
+			}
+			v.sleep(300 * time.Millisecond)
+			if hears(stamp) && policy != "allow" {
+				return model.WrongFrames.Found("with the policy %s, a frame has left before its checkpoint", policy)
+			}
+			if err := v.take(); err != nil {
+				return err
+			}
+			if err := v.awaitOutside(policy, func() bool { return hears(stamp) }); err != nil {
+				return err
+			}
+			if err := next(); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (a *act) awaitOutside(policy string, arrived func() bool) error {
+	return a.await(a.ctx, model.WrongFrames, func() error {
+		switch is := arrived(); {
+		case is && policy == "drop":
+			return model.WrongFrames.Found("with the policy drop, a frame has left")
+		case !is && policy != "drop":
+			return errors.New("no frame leaves, although a checkpoint covers it")
+		}
+		return nil
+	})
+}

@@ -1,0 +1,57 @@
+package main
+
+import (
+	"io"
+	"strings"
+	"testing"
+
+	"fermata/experiments/walk/internal/plan"
+	"fermata/experiments/walk/internal/walker"
+)
+
+func TestSeeds_WithAndWithout(t *testing.T) {
+	settings := func(line string, seed int) plan.Settings {
+		o, _, err := parse(strings.Fields(line), io.Discard)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return o.nth(seed).Settings
+	}
+	busy := 0
+	for seed := range 100 {
+		drawn := settings("-without container", seed)
+		if drawn.Shape.Busy {
+			busy++
+		}
+		forced := settings("-with busy,two-vcpus -without container,large-frames", seed).Shape
+		want := drawn.Shape
+		if want.Busy, want.CPUs, want.MTU = true, 2, 0; forced != want {
+			t.Fatalf("seed %d has the shape %+v, want %+v", seed+1, forced, want)
+		}
+	}
+	if busy < 20 || busy > 50 {
+		t.Errorf("%d of 100 seeds are busy, want about a third", busy)
+	}
+}
+
+// rareSteps are those that few moves of a seed draw, each with a seed of its move that leads far.
+var rareSteps = []plan.Move{
+	{Step: "upgrade", Seed: 1}, {Step: "checkpoint", Beside: []string{"deaf-guest"}}, {Step: "inject-filtered"},
+	{Step: "power-off", Seed: 1}, {Step: "mistakes"}, {Step: "tight-pause"}, {Step: "odd-machine"}, {Step: "uplink"},
+	{Step: "bridged"}, {Step: "adopt"}, {Step: "remove-image"}, {Step: "damage-pack"}, {Step: "move-base"},
+}
+
+// TestLong_WalkRareSteps takes each rare step once, with guests that have all traits. It takes about 2 minutes.
+func TestLong_WalkRareSteps(t *testing.T) {
+	cfg := prepared(t, "-with", "busy,large-frames,two-vcpus,cards,excluded-memory,avx,small-thresholds,cgroups").nth(0)
+	cfg.Settings.Disks, cfg.Script = []plan.Disk{plan.External}, rareSteps
+	out, err := walkSeed(t.Context(), cfg, t.Output())
+	if err != nil || out.Finding != nil {
+		t.Fatalf("found %v, %v", out.Finding, err)
+	}
+	for _, m := range cfg.Script {
+		if out.Tally.Outcomes[m.Step][walker.Succeeded] == 0 {
+			t.Errorf("%s has not succeeded: %v", m.Step, out.Tally.Outcomes[m.Step])
+		}
+	}
+}
