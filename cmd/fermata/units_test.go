@@ -115,6 +115,7 @@ func TestUnits_SaveClustersBeforeAnythingElseStops(t *testing.T) {
 	shutdown := unit(t, filepath.Join("..", "..", "configs", "fermata-shutdown.service"))
 	for _, needed := range []string{
 		"network-online.target", "remote-fs.target", "nfs-server.service", "etcd.service", "slurmd.service",
+		"network.target", "nss-lookup.target", "nss-user-lookup.target", "beegfs-client.service", "gpfs.service",
 		"fermata-coordinator.service", "fermata-agent.service", "fermata-guests.service",
 	} {
 		if !slices.Contains(strings.Fields(shutdown["Unit.After"]), needed) {

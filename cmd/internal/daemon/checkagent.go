@@ -52,6 +52,7 @@ func CheckAgent(ctx context.Context, path string) []doctor.Check {
 	id := c.certificate(identity.Peer{Role: identity.RoleAgent, Name: f.Name}, f.Files(), f.Plaintext)
 	c.repository(ctx, cfg.Repository, key, installationOf(id))
 	c.agentStorage(ctx, f)
+	c.shutdown(ctx, path, f)
 	c.agentAddresses(ctx, f, listenable)
 	c.monitoring(ctx, identity.RoleAgent, f.Metrics, f.Traces, f.Plaintext)
 	c.coordinators(ctx, f, id)

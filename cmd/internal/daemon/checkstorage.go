@@ -38,6 +38,21 @@ func (c *checks) agentStorage(ctx context.Context, f config.Agent) {
 	c.storage(ctx, f.Repository, others)
 }
 
+// shutdown checks the mounts that the agent with the settings at path needs to save its clusters. A lab has no units.
+func (c *checks) shutdown(ctx context.Context, path string, f config.Agent) {
+	if f.Source(path).Lab() != "" {
+		return
+	}
+	paths := []string{path}
+	own := []config.Path{f.Repository.Dir, f.StateDir, f.MemoryDir, f.SpillDir, f.Tier.Dir, f.Certificate, f.Key, f.CA}
+	for _, p := range append(own, f.AllowedPaths...) {
+		if p != "" {
+			paths = append(paths, string(p))
+		}
+	}
+	*c = append(*c, storage.CheckShutdown(ctx, paths)...)
+}
+
 func hasRemoteCoordinator(ctx context.Context, f config.Agent) bool {
 	return slices.ContainsFunc(f.Coordinators, func(coordinator string) bool {
 		at, err := resolve(ctx, coordinator)
