@@ -26,3 +26,16 @@ func TestThenStop_ResumesAllGuestsOnceSomeRun(t *testing.T) {
 	}
 	c.wantGoingOn()
 }
+
+func TestThenStop_KeepsGuestsThatHaveTheLastCopyOfABaseImage(t *testing.T) {
+	l := newRig(t, "n1", "n2")
+	c := l.ready(0)
+	c.running("web", "a", "b")
+	l.agents["n1"].LoseBase("/srv/base.raw")
+	taken, err := c.thenStop(t.Context(), &api.CheckpointRequest{})
+	warnings := strings.Join(taken.GetWarnings(), "; ")
+	if err != nil || taken.GetStopped() || !strings.Contains(warnings, "cannot be restarted without /srv/base.raw") {
+		t.Fatalf("%v, %v; want a checkpoint with a warning", taken, err)
+	}
+	c.wantGoingOn()
+}

@@ -55,6 +55,8 @@ type Config struct {
 //
 // Concurrency: safe for use by several goroutines.
 type Agent struct {
+	lostBase string // see LoseBase; guarded by mu
+
 	api.UnimplementedNodeServer
 	cfg  Config // immutable
 	repo *repository.Repository

@@ -23,6 +23,8 @@ import (
 //
 // Concurrency: guarded by the agent's mu.
 type member struct {
+	needs string // GuestReport.RestartNeeds in the present round
+
 	agent   *Agent
 	guests  map[string]*guest
 	machine *round.Member
@@ -86,7 +88,10 @@ func (m *member) do(ctx context.Context, action round.Action) {
 	epoch := action.Round.Epoch
 	switch action.Kind {
 	case round.PrepareGuests:
-		m.saved, m.failure = nil, fault.Aborted
+		m.saved, m.failure, m.needs = nil, fault.Aborted, ""
+		if action.Options.LastChance {
+			m.needs = m.agent.lostBase
+		}
 		m.machine.GuestsPrepared(epoch)
 	case round.StopGuests:
 		m.machine.GuestsStopped(epoch)
@@ -141,7 +146,7 @@ func (m *member) save() {
 		m.saved = append(m.saved, savedGuest{spec: g.spec, bases: g.bases, memory: slices.Clone(g.memory), report: &api.GuestReport{
 			Name: name, Node: m.agent.cfg.Name, PauseUs: 2000 + uint64(i), GateUs: 100, StopUs: 200, DevicesUs: 300, MemoryUs: 400,
 			ChannelsUs: 500, ResumeUs: 600, StoppedUnixNs: time.Now().Add(m.agent.ahead).UnixNano(), UndrainedNics: uint32(i),
-			RawBytes: MemoryBytes, NonZeroBytes: (commonPages + ownPages) * pageBytes,
+			RawBytes: MemoryBytes, NonZeroBytes: (commonPages + ownPages) * pageBytes, RestartNeeds: m.needs,
 		}})
 	}
 }

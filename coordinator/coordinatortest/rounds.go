@@ -145,6 +145,13 @@ func (a *Agent) StayRound(ctx context.Context, in *api.StayRoundRequest) (*api.S
 	})
 }
 
+// LoseBase makes the rounds that are a last chance report that a restart needs a base image.
+func (a *Agent) LoseBase(name string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.lostBase = name
+}
+
 // Paused reports whether a final round keeps the guests of a cluster paused.
 func (a *Agent) Paused(name string) bool {
 	a.mu.Lock()

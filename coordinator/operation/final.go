@@ -73,7 +73,7 @@ func (f *final) plan(ctx context.Context) error {
 	}
 	if f.obstacle != nil {
 		ordinary, err := cutFor(&api.CheckpointRequest{Cut: f.req.Cut}, f.spec)
-		f.options.Cut = ordinary
+		f.options.Cut, f.options.LastChance = ordinary, f.order.then == thenWait
 		return err
 	}
 	// The cut gets as long as a coloured one. The guests will be paused for longer anyway.

@@ -104,8 +104,11 @@ func warnings(guests []*api.GuestReport, timeoutUS uint64) (all []string) {
 		}
 		all = append(all, texts[:min(len(texts), 1)]...)
 	}
-	var failed, late []string
+	var lacking, failed, late []string
 	for _, g := range slices.SortedStableFunc(slices.Values(guests), func(a, b *api.GuestReport) int { return cmp.Compare(interruptionUS(b), interruptionUS(a)) }) {
+		if needs := text.Shown(g.GetRestartNeeds()); needs != "" {
+			lacking = append(lacking, fmt.Sprintf("guest %s cannot be restarted without %s", g.GetName(), needs))
+		}
 		if g.GetHookProblem() != "" {
 			failed = append(failed, fmt.Sprintf("guest %s: %s", g.GetName(), text.Shown(g.GetHookProblem())))
 		}
@@ -114,6 +117,7 @@ func warnings(guests []*api.GuestReport, timeoutUS uint64) (all []string) {
 				g.GetName(), time.Duration(us)*time.Microsecond, time.Duration(timeoutUS)*time.Microsecond))
 		}
 	}
+	add(lacking)
 	add(failed)
 	add(late)
 	return all

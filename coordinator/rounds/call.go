@@ -63,6 +63,7 @@ func (r *run) prepare(ctx context.Context, node deploy.Node, client api.NodeClie
 		PauseBudgetMs: uint64(req.Options.PauseBudget.Milliseconds()),
 		Cut:           api.CutOf(req.Options.Cut), SkewBudgetMs: uint64(req.Options.SkewBudget.Milliseconds()),
 		GuestTimeoutMs: uint64(req.Options.GuestTimeout.Milliseconds()), StayMs: uint64(req.Options.Stay.Milliseconds()),
+		LastChance: req.Options.LastChance,
 	}
 	if r.job.Transient != nil {
 		msg.Transient = r.job.Transient(node.Name)

@@ -228,7 +228,7 @@ func ticks(d time.Duration) int { return int(d/tick) + 1 }
 // outcome is unknown here.
 func (d *Driver) Run(ctx, asked context.Context, job Job) error {
 	if job.Stay != nil {
-		job.Options.Stay = stayLease
+		job.Options.Stay, job.Options.LastChance = stayLease, true
 		job.Stay.begin(ctx, job)
 		defer job.Stay.end(ctx)
 	}
@@ -291,6 +291,9 @@ func (d *Driver) Tell(ctx context.Context, job Job, outcome round.Outcome) {
 func (d *Driver) drive(ctx, asked context.Context, lead *round.Lead, job Job) error {
 	run := d.newRun(lead, job)
 	run.loop(ctx, asked)
+	if job.Stay != nil {
+		job.Stay.lack = lackOf(run.imagesInOrder())
+	}
 	if run.result.Outcome == round.Committed {
 		return nil
 	}

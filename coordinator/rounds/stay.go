@@ -30,7 +30,8 @@ const (
 //
 // Concurrency: one goroutine at a time, but others may call Resume.
 type Stay struct {
-	d *Driver
+	d    *Driver
+	lack error // what a restart from the round's checkpoint would lack
 
 	mu       sync.Mutex // held by begin, end and Resume; Paused and Ended only read what begin has set
 	round    *api.Round // nil before the first round
@@ -164,8 +165,24 @@ func (s *Stay) all(ctx context.Context, resume bool, good func(*api.StayRoundRep
 	return nil
 }
 
-// Paused returns nil if all nodes confirm that no guest has run since the cut.
+// lackOf returns an error if a restart from these images would lack a file.
+func lackOf(images []*api.NodeImage) error {
+	for _, image := range images {
+		for _, g := range image.GetReports() {
+			if g.GetRestartNeeds() != "" {
+				return fmt.Errorf("guest %s may have the last copy of a base image", g.GetName())
+			}
+		}
+	}
+	return nil
+}
+
+// Paused returns nil if nothing is lost by ending the guests: all nodes confirm that none has run since the cut, and
+// have found their base images.
 func (s *Stay) Paused(ctx context.Context) error {
+	if s.lack != nil {
+		return s.lack
+	}
 	return s.all(ctx, false, (*api.StayRoundReply).GetPaused)
 }
 

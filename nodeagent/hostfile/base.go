@@ -169,20 +169,24 @@ func (m *Images) Below(ctx context.Context, cluster, guest string, disks []*api.
 	if err != nil {
 		return nil, err
 	}
+	if err := m.record(cluster, guest, then, now); err != nil {
+		return nil, err
+	}
+	return now, nil
+}
+
+// record keeps the first identification of a guest's base images, and compares later ones with it.
+func (m *Images) record(cluster, guest string, then *Bases, now []*api.BaseFile) error {
 	then.mu.Lock()
 	defer then.mu.Unlock()
 	if then.files != nil {
-		if err := sameBases(then.files, now, creation); err != nil {
-			return nil, err
-		}
-		return now, nil
+		return sameBases(then.files, now, creation)
 	}
-	err = m.journal.UpdateGuest(cluster, guest, func(rec *journal.Guest) { rec.Bases = encodeBases(now) })
-	if err != nil {
-		return nil, err
+	err := m.journal.UpdateGuest(cluster, guest, func(rec *journal.Guest) { rec.Bases = encodeBases(now) })
+	if err == nil {
+		then.files = now
 	}
-	then.files = now
-	return now, nil
+	return err
 }
 
 // Check refuses base images of a disk that differ from those of the checkpoint. It accepts any if

@@ -68,12 +68,16 @@ func newDigests(files *Files, j *journal.Journal, pace func(func() error) error)
 // of returns the digest and the metadata of an open file. It returns an error of class busy if the
 // file was written to meanwhile. It does not wait for the reading of other files if the digest is
 // stored.
-func (d *digests) of(ctx context.Context, f *os.File) (result journal.Digest, failure error) {
-	defer func() {
-		if failure == nil {
-			d.notePlace(ctx, place{Digest: result, path: f.Name()})
-		}
-	}()
+func (d *digests) of(ctx context.Context, f *os.File) (journal.Digest, error) {
+	is, err := d.compute(ctx, f)
+	if err == nil {
+		d.notePlace(ctx, place{Digest: is, path: f.Name()})
+	}
+	return is, err
+}
+
+// compute is of for a file that may no longer be at its path.
+func (d *digests) compute(ctx context.Context, f *os.File) (journal.Digest, error) {
 	is, known, err := d.remembered(ctx, f)
 	if known || err != nil {
 		return is, err

@@ -1,13 +1,17 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
+	"strings"
 	"time"
 
 	"fermata/internal/provenance"
 	"fermata/nodeagent/hostfile"
 	"fermata/protocol/api"
+	"fermata/protocol/text"
 )
 
 // recheckBudget bounds how long the preparation of a round may read base images. That is enough for
@@ -30,9 +34,25 @@ func (s *session) recheckBases(ctx context.Context, g *guestCut) error {
 	return nil
 }
 
-// basesOf returns the base images of a guest, unless they have changed or gone. QEMU may still have one open that has
-// gone, but a checkpoint that cannot be restarted must not pass for one that can.
+// lastSearch bounds the search for a base image that has moved, in a round that can do without it.
+const lastSearch = 3 * time.Second
+
+// basesOf returns the base images of a guest, unless they have changed or cannot be found. A checkpoint that cannot be
+// restarted must not pass for one that can. So only the last chance to save the guest does without them, and its report
+// says what a restart needs.
 func (s *session) basesOf(ctx context.Context, g *guestCut) ([]*api.BaseFile, error) {
-	files, err := s.node.Images.Below(hostfile.As(ctx, g.Spec.User), g.Cluster, g.Spec.Name, g.Spec.Disks, &g.Bases)
-	return files, provenance.Of(g.Spec).Explain(err, g.Cluster)
+	holder := hostfile.Holder{Cluster: g.Cluster, Spec: g.Spec, Bases: &g.Bases}
+	if slices.Contains(s.guests, g) {
+		holder.PID = g.Machine.PID()
+	}
+	if s.options.LastChance {
+		holder.Search = lastSearch
+	}
+	found, err := s.node.Images.Locate(ctx, holder)
+	err = provenance.Of(g.Spec).Explain(cmp.Or(err, found.Lack), g.Cluster)
+	if g.report.RestartNeeds = ""; found.Lack != nil && s.options.LastChance {
+		g.report.RestartNeeds = strings.Join(found.Needs, ", and ") + "; " + text.OneLine(err)
+		return found.Files, nil
+	}
+	return found.Files, err
 }

@@ -7228,6 +7228,7 @@ type GuestReport struct {
 	FaultWaitUs   uint64 `protobuf:"varint,51,opt,name=fault_wait_us,json=faultWaitUs,proto3" json:"fault_wait_us,omitempty"`  // part of lost_us: waiting for write faults
 	AheadBytes    uint64 `protobuf:"varint,52,opt,name=ahead_bytes,json=aheadBytes,proto3" json:"ahead_bytes,omitempty"`       // part of taken_bytes: memory that was stored before the cut
 	SpilledBytes  uint64 `protobuf:"varint,53,opt,name=spilled_bytes,json=spilledBytes,proto3" json:"spilled_bytes,omitempty"` // live: old contents of overwritten pages that went to the node's disk
+	RestartNeeds  string `protobuf:"bytes,54,opt,name=restart_needs,json=restartNeeds,proto3" json:"restart_needs,omitempty"`  // the base images that its node could not find; see PrepareRoundRequest.last_chance
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7575,6 +7576,13 @@ func (x *GuestReport) GetSpilledBytes() uint64 {
 		return x.SpilledBytes
 	}
 	return 0
+}
+
+func (x *GuestReport) GetRestartNeeds() string {
+	if x != nil {
+		return x.RestartNeeds
+	}
+	return ""
 }
 
 // DiskReport describes a disk in a checkpoint.
@@ -11564,8 +11572,11 @@ type PrepareRoundRequest struct {
 	GuestTimeoutMs uint64          `protobuf:"varint,21,opt,name=guest_timeout_ms,json=guestTimeoutMs,proto3" json:"guest_timeout_ms,omitempty"` // see the specification's key; mode auto keeps its pause far below it; 0: none
 	Transient      *TransientRound `protobuf:"bytes,22,opt,name=transient,proto3" json:"transient,omitempty"`                                    // absent: the round writes to the repository
 	StayMs         uint64          `protobuf:"varint,23,opt,name=stay_ms,json=stayMs,proto3" json:"stay_ms,omitempty"`                           // the guests stay paused for this long after the cut, and after each StayRound; 0: they do not
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// last_chance saves a guest even if a restart would not find its base images. The caller must pass on
+	// GuestReport.restart_needs.
+	LastChance    bool `protobuf:"varint,24,opt,name=last_chance,json=lastChance,proto3" json:"last_chance,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PrepareRoundRequest) Reset() {
@@ -11701,6 +11712,13 @@ func (x *PrepareRoundRequest) GetStayMs() uint64 {
 		return x.StayMs
 	}
 	return 0
+}
+
+func (x *PrepareRoundRequest) GetLastChance() bool {
+	if x != nil {
+		return x.LastChance
+	}
+	return false
 }
 
 type PrepareRoundReply struct {
@@ -14378,7 +14396,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\tspec_yaml\x18. \x01(\fR\bspecYaml\x12\x14\n" +
 	"\x05final\x18* \x01(\bR\x05final\x12\x1b\n" +
 	"\tnot_final\x18+ \x01(\tR\bnotFinal\x12\x18\n" +
-	"\astopped\x18, \x01(\bR\astopped\"\xf1\v\n" +
+	"\astopped\x18, \x01(\bR\astopped\"\x96\f\n" +
 	"\vGuestReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x19\n" +
@@ -14433,7 +14451,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\rfault_wait_us\x183 \x01(\x04R\vfaultWaitUs\x12\x1f\n" +
 	"\vahead_bytes\x184 \x01(\x04R\n" +
 	"aheadBytes\x12#\n" +
-	"\rspilled_bytes\x185 \x01(\x04R\fspilledBytes\"\xa5\x01\n" +
+	"\rspilled_bytes\x185 \x01(\x04R\fspilledBytes\x12#\n" +
+	"\rrestart_needs\x186 \x01(\tR\frestartNeeds\"\xa5\x01\n" +
 	"\n" +
 	"DiskReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
@@ -14807,7 +14826,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05Round\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
-	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\"\xb2\x04\n" +
+	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\"\xd3\x04\n" +
 	"\x13PrepareRoundRequest\x12'\n" +
 	"\x05round\x18\x01 \x01(\v2\x11.fermata.v1.RoundR\x05round\x12\x14\n" +
 	"\x05nodes\x18\x02 \x03(\tR\x05nodes\x12)\n" +
@@ -14825,7 +14844,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0freport_after_ms\x18\x14 \x01(\x04R\rreportAfterMs\x12(\n" +
 	"\x10guest_timeout_ms\x18\x15 \x01(\x04R\x0eguestTimeoutMs\x128\n" +
 	"\ttransient\x18\x16 \x01(\v2\x1a.fermata.v1.TransientRoundR\ttransient\x12\x17\n" +
-	"\astay_ms\x18\x17 \x01(\x04R\x06stayMs\"w\n" +
+	"\astay_ms\x18\x17 \x01(\x04R\x06stayMs\x12\x1f\n" +
+	"\vlast_chance\x18\x18 \x01(\bR\n" +
+	"lastChance\"w\n" +
 	"\x11PrepareRoundReply\x12\x1c\n" +
 	"\tpreparing\x18\n" +
 	" \x01(\bR\tpreparing\x12\x1d\n" +

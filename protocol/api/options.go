@@ -16,7 +16,7 @@ func (x *PrepareRoundRequest) RoundOptions() (round.Options, error) {
 		PauseBudget: atMostAnHour(x.GetPauseBudgetMs()), SkewBudget: atMostAnHour(x.GetSkewBudgetMs()),
 		Cut: cut, DiscardChannels: x.GetDiscardChannels(), Mode: mode, Full: x.GetFull(), Audit: x.GetAudit(),
 		LeavesOut: x.GetLeavesOut(), GuestTimeout: atMostAnHour(x.GetGuestTimeoutMs()),
-		Transient: x.GetTransient().Domain(), Stay: atMostAnHour(x.GetStayMs()),
+		Transient: x.GetTransient().Domain(), Stay: atMostAnHour(x.GetStayMs()), LastChance: x.GetLastChance(),
 	}, cmp.Or(modeErr, cutErr)
 }
 

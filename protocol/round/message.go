@@ -69,6 +69,10 @@ type Options struct {
 	// Stay makes the round a final one, unless it is 0. The guests then stay stopped after the cut, for this long and
 	// again after each Member.Prolong.
 	Stay time.Duration `json:",omitempty"`
+
+	// LastChance says that the guests may not live to see another round. Members then save them even if a restart will
+	// lack a file, and report that.
+	LastChance bool `json:",omitempty"`
 }
 
 // Transient holds a member's options for a transient checkpoint; see package tier.
