@@ -102,3 +102,13 @@ func TestClusterDelete_WarnsOfGuestsThatMayRemain(t *testing.T) {
 		t.Errorf("without such guests: %+v", r)
 	}
 }
+
+func TestAdopt_DeletesOnlyAClusterThatHasNotStarted(t *testing.T) {
+	for cluster, want := range map[string]string{"demo": "", "unstartable": "delete"} {
+		s := operatortest.New(t)
+		got := fermata(t, s, "adopt", cluster, "a=node1:/run/a.qmp")
+		if (got.status == 0) != (want == "") || harmOf(s) != want {
+			t.Errorf("adopt %s: %+v after the requests %q, want %q", cluster, got, harmOf(s), want)
+		}
+	}
+}

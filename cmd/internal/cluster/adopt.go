@@ -51,41 +51,21 @@ the same socket for each guest, with -S -incoming defer, and run
 			if err := control.Provide(c.Context(), o.Operator); err != nil {
 				return err
 			}
-			do := "adopt cluster " + args[0]
-			return o.changeCluster(c.Context(), do, "the guests are released and keep running",
-				func(ctx context.Context, conn *remote.Conn) (remote.Events, error) {
-					if _, err := conn.CreateCluster(ctx, &api.CreateClusterRequest{SpecYaml: data}); err != nil {
-						return nil, err
-					}
-					stream, err := conn.StartCluster(ctx, &api.StartClusterRequest{Name: args[0]})
-					if err != nil {
-						return nil, errors.Join(err, forgetCluster(ctx, conn, args[0]))
-					}
-					return &adoption{Events: stream, undo: func() error { return forgetCluster(ctx, conn, args[0]) }}, nil
-				})
+			ctx, name := c.Context(), args[0]
+			o.Env.OnInterrupt("the guests are released and keep running")
+			return o.Call(ctx, "adopt cluster "+name, func(conn *remote.Conn) error {
+				if _, err := conn.CreateCluster(ctx, &api.CreateClusterRequest{SpecYaml: data}); err != nil {
+					return err
+				}
+				event, err := o.Follow(ctx, remote.Request(conn.StartCluster, &api.StartClusterRequest{Name: name}))
+				if err != nil {
+					err = errors.Join(err, forgetCluster(ctx, conn, name))
+				}
+				return o.printChanged(event, err)
+			})
 		},
 	}
 	return o.Follows(c)
-}
-
-// adoption is the event stream of the call that starts an adopted cluster. If the call fails,
-// adoption deletes the cluster again.
-type adoption struct {
-	remote.Events
-	undo  func() error // deletes the cluster
-	whole bool         // the result has arrived
-}
-
-func (a *adoption) Recv() (*api.Event, error) {
-	event, err := a.Events.Recv()
-	if err == nil {
-		a.whole = a.whole || event.GetResult() != nil
-		return event, nil
-	}
-	if !a.whole {
-		err = errors.Join(err, a.undo())
-	}
-	return nil, err
 }
 
 const (

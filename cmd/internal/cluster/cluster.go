@@ -138,12 +138,13 @@ func newClusterStartCommand(o *operator) *cobra.Command {
 			if err := control.Provide(c.Context(), o.Operator); err != nil {
 				return err
 			}
-			return o.changeCluster(c.Context(), "start cluster "+args[0],
-				"the start is abandoned, and guests that run already keep running",
-				func(ctx context.Context, conn *remote.Conn) (remote.Events, error) {
-					o.mentionCheckpoints(ctx, conn, args[0])
-					return conn.StartCluster(ctx, &api.StartClusterRequest{Name: args[0], On: where.guests, Disks: disks})
-				})
+			ctx := c.Context()
+			o.Env.OnInterrupt("the start is abandoned, and guests that run already keep running")
+			return o.Call(ctx, "start cluster "+args[0], func(conn *remote.Conn) error {
+				o.mentionCheckpoints(ctx, conn, args[0])
+				req := &api.StartClusterRequest{Name: args[0], On: where.guests, Disks: disks}
+				return o.printChanged(o.Follow(ctx, remote.Request(conn.StartCluster, req)))
+			})
 		},
 	}
 	c.Flags().StringArrayVar(&on, "on", nil, "run a guest on a node: `GUEST=NODE`[,…]")
@@ -193,7 +194,8 @@ checkpoint is drained afterwards. Before you power nodes off, see in
 			o.Env.OnInterrupt("the stop is abandoned, and guests that have not ended yet keep running")
 			return o.Call(c.Context(), "stop cluster "+args[0], func(conn *remote.Conn) error {
 				return orderly.before(c.Context(), o, conn, args[0], func(ctx context.Context) error {
-					return o.printChanged(ctx, remote.Request(conn.StopCluster, &api.StopClusterRequest{Name: args[0]}))
+					req := &api.StopClusterRequest{Name: args[0]}
+					return o.printChanged(o.Follow(ctx, remote.Request(conn.StopCluster, req)))
 				})
 			})
 		},
@@ -204,18 +206,8 @@ checkpoint is drained afterwards. Before you power nodes off, see in
 	})
 }
 
-// changeCluster makes a long call whose result is the cluster, and prints the cluster. See
-// call for do, and app.Env.OnInterrupt for onInterrupt.
-func (o *operator) changeCluster(ctx context.Context, do, onInterrupt string, open func(context.Context, *remote.Conn) (remote.Events, error)) error {
-	o.Env.OnInterrupt(onInterrupt)
-	return o.Call(ctx, do, func(conn *remote.Conn) error {
-		return o.printChanged(ctx, func(ctx context.Context) (remote.Events, error) { return open(ctx, conn) })
-	})
-}
-
-// printChanged follows a long call whose result is the cluster, and prints that.
-func (o *operator) printChanged(ctx context.Context, open remote.Operation) error {
-	event, err := o.Follow(ctx, open)
+// printChanged prints the result of an operation that returns its cluster.
+func (o *operator) printChanged(event *api.Event, err error) error {
 	if err != nil {
 		return err
 	}

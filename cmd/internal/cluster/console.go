@@ -10,9 +10,9 @@ import (
 	"golang.org/x/term"
 
 	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/render"
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/api"
-	"fermata/protocol/text"
 )
 
 func newClusterConsoleCommand(o *operator) *cobra.Command {
@@ -44,7 +44,7 @@ standard input detaches. Escape sequences are kept, unless --raw=false.`,
 				raw = attach || c.Flags().Changed("offset") && !isTerminal(out)
 			}
 			if !raw {
-				out = &filtered{to: out}
+				out = &render.Filtered{To: out}
 			}
 			o.Env.OnInterrupt("the guests keep running")
 			if attach {
@@ -77,18 +77,6 @@ func (o *operator) copyConsole(ctx context.Context, conn *remote.Conn, req *api.
 		return err
 	})
 	return err
-}
-
-// filtered writes what a text.Filter lets through.
-type filtered struct {
-	to     io.Writer
-	filter text.Filter
-}
-
-// Write implements io.Writer.
-func (f *filtered) Write(p []byte) (int, error) {
-	_, err := f.to.Write(f.filter.Append(nil, p))
-	return len(p), err
 }
 
 func isTerminal(w io.Writer) bool {

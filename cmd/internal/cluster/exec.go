@@ -151,10 +151,10 @@ func (e *execution) in(ctx context.Context, conn *remote.Conn, g access.Guest, s
 			stdout, stderr = o, l
 		}
 		if isTerminal(e.Env.Stdout) {
-			stdout = &filtered{to: stdout}
+			stdout = &render.Filtered{To: stdout}
 		}
 		if isTerminal(e.Env.Stderr) {
-			stderr = &filtered{to: stderr}
+			stderr = &render.Filtered{To: stderr}
 		}
 	}
 	status, err := e.login(ctx, conn, g, access.Command{Line: e.line, Stdin: stdin, Stdout: stdout, Stderr: stderr})

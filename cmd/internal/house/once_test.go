@@ -37,7 +37,6 @@ var saidOnce = []struct {
 	}},
 	{"cmd/", `client\.Result\(|GetResult\(\) [!=]= nil`, "remote.Operation.Await", map[string]string{
 		"cmd/internal/remote/operation.go": "is the implementation",
-		"cmd/internal/cluster/adopt.go":    "only watches the events that Await reads",
 	}},
 	{"", `"/proc/([^"]*/)?mount(s|info)"|/etc/mtab`, "github.com/moby/sys/mountinfo", map[string]string{
 		"vmm/qemu/blockdev/storage.go":               "gives the table of another process to the library",

@@ -16,6 +16,7 @@ import (
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/pcapng"
 	"fermata/cmd/internal/remote"
+	"fermata/cmd/internal/render"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -120,7 +121,7 @@ func (v *visit) keepConsoles(ctx context.Context, e *outcome.Evidence, relative 
 	for _, guest := range v.Guests {
 		name, end := guest+".log", &tail{limit: tailBytes}
 		problem(name, v.create(name, func(w io.Writer) error {
-			_, _, err := v.readLog(ctx, guest, 0, false, &harmless{to: io.MultiWriter(w, end)})
+			_, _, err := v.readLog(ctx, guest, 0, false, &render.Filtered{To: io.MultiWriter(w, end)}) // for cat
 			return err
 		}))
 		kept := outcome.Console{Guest: guest, Path: filepath.Join(relative, name), Tail: end.String()}
@@ -155,17 +156,6 @@ func (v *visit) writeTimeline() {
 	}); err != nil {
 		v.lose(oneLine("the timeline cannot be written: " + err.Error()))
 	}
-}
-
-// harmless writes only what cannot command a terminal, because people look at logs with cat.
-type harmless struct {
-	to     io.Writer
-	filter text.Filter
-}
-
-func (h *harmless) Write(p []byte) (int, error) {
-	_, err := h.to.Write(h.filter.Append(nil, p))
-	return len(p), err
 }
 
 // Checkpoint takes a checkpoint of the cluster, and returns its ID. Its label names the campaign and what.
