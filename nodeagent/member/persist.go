@@ -11,7 +11,7 @@ import (
 
 	"fermata/nodeagent/fabric"
 	"fermata/nodeagent/guest"
-	"fermata/nodeagent/internal/pages"
+	"fermata/nodeagent/internal/crew"
 	"fermata/nodeagent/storage"
 	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
@@ -34,20 +34,22 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 			return nil, fmt.Errorf("quiesce: guest %s: %w", g.Spec.Name, err)
 		}
 	}
-	if err := s.each(ctx, "persist", s.open); err != nil {
-		return nil, err
+	var total uint64
+	for _, g := range s.guests {
+		n, err := open(ctx, g.volumes, func(v *volume) bool { return !v.isLiveDisk() })
+		if total += n; err != nil {
+			return nil, fmt.Errorf("persist: guest %s: %w", g.Spec.Name, err)
+		}
 	}
-	progress(0, s.dataBytes())
+	progress(0, total)
 	if s.gentle() {
 		s.node.Pacer.LetCatchUp(s.urgent)
 	}
-	meter := storage.NewMeter(s.dataBytes(), progress)
+	meter := storage.NewMeter(total, progress)
 	image := &api.NodeImage{Node: s.node.Host.Node, QemuVersion: s.node.QEMU}
 	// Live captures come first, for all guests at once: if pre-images have filled the budget, a
 	// guest that writes waits until its own memory is stored.
-	err := s.each(ctx, "persist", func(ctx context.Context, g *guestCut) error {
-		return s.storeVolumes(ctx, g, pages.Live, meter)
-	})
+	err := s.each(ctx, "persist", func(ctx context.Context, g *guestCut) error { return s.storeLive(ctx, g, meter) })
 	if err != nil {
 		return nil, err
 	}
@@ -90,10 +92,26 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 	return image, failpoint.Inject(ctx, failpoint.AgentAfterPersist)
 }
 
-// storeVolumes stores the volumes of a guest that are captured in one way.
-func (s resumedSession) storeVolumes(ctx context.Context, g *guestCut, way pages.Way, meter *storage.Meter) error {
+// storeLive stores the volumes of a guest that are captured live. The sweep of its memory must not wait for QEMU to
+// open the disks, because QEMU may itself be a writer that waits for the sweep.
+func (s resumedSession) storeLive(ctx context.Context, g *guestCut, meter *storage.Meter) error {
+	both, inBoth := crew.New(ctx)
+	both.Go(func() error {
+		n, err := open(inBoth, g.volumes, (*volume).isLiveDisk)
+		meter.Grow(n)
+		return err
+	})
+	both.Go(func() error { return s.storeVolumes(inBoth, g, (*volume).isLiveMemory, meter) })
+	if err := both.Wait(); err != nil {
+		return err
+	}
+	return s.storeVolumes(ctx, g, (*volume).isLiveDisk, meter)
+}
+
+// storeVolumes stores some volumes of a guest.
+func (s resumedSession) storeVolumes(ctx context.Context, g *guestCut, chosen func(*volume) bool, meter *storage.Meter) error {
 	for _, v := range g.volumes {
-		if v.way != way {
+		if !chosen(v) {
 			continue
 		}
 		if err := s.storeVolume(ctx, g, v, meter); err != nil {
@@ -116,7 +134,7 @@ func (s resumedSession) persistGuest(ctx context.Context, g *guestCut, meter *st
 	if gi.Machine, err = json.Marshal(fingerprint.SavedOn(s.node.Host.CPUVendor)); err != nil {
 		return nil, fmt.Errorf("encode machine fingerprint: %w", err)
 	}
-	if err := s.storeVolumes(ctx, g, pages.Copied, meter); err != nil {
+	if err := s.storeVolumes(ctx, g, (*volume).isCopied, meter); err != nil {
 		return nil, err
 	}
 	for _, v := range g.volumes {
@@ -178,17 +196,4 @@ func (s *session) paced(work func() error) error {
 		return work()
 	}
 	return s.node.Pacer.Do(s.urgent, work)
-}
-
-// dataBytes returns how many bytes persist will process.
-func (s resumedSession) dataBytes() uint64 {
-	var n uint64
-	for _, g := range s.guests {
-		for _, v := range g.volumes {
-			for _, o := range v.objects {
-				n += uint64(o.Data().Bytes())
-			}
-		}
-	}
-	return n
 }

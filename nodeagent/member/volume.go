@@ -192,14 +192,24 @@ func (s *session) rearm(ctx context.Context, g *guestCut) error {
 	return nil
 }
 
-// open makes the content of a guest's volumes at the cut readable.
-func (s resumedSession) open(ctx context.Context, g *guestCut) (err error) {
-	for _, v := range g.volumes {
+func (v *volume) isCopied() bool     { return v.way == pages.Copied }
+func (v *volume) isLiveDisk() bool   { return v.way == pages.Live && v.step == stepDisks }
+func (v *volume) isLiveMemory() bool { return v.way == pages.Live && v.step != stepDisks }
+
+// open makes the content of some volumes at the cut readable, and returns how many bytes of data they have.
+func open(ctx context.Context, volumes []*volume, chosen func(*volume) bool) (data uint64, err error) {
+	for _, v := range volumes {
+		if !chosen(v) {
+			continue
+		}
 		if v.objects, err = v.instant.Open(ctx); err != nil {
-			return captureFault(err)
+			return 0, captureFault(err)
+		}
+		for _, o := range v.objects {
+			data += uint64(o.Data().Bytes())
 		}
 	}
-	return nil
+	return data, nil
 }
 
 // storeVolume stores a volume as it was at the cut in the repository, then frees its memory.
