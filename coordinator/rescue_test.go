@@ -43,13 +43,11 @@ func TestRescue_LetsAnAutomaticCheckpointEndIfItsOwnIsTooLate(t *testing.T) {
 	})
 }
 
-func TestRescue_LetsItsCheckpointGoOnWhenTheTimeIsOver(t *testing.T) {
-	l := newRig(t, "n1")
-	c := l.ready(0)
-	c.running("web", "a", "b")
-	release := l.agents["n1"].StoreSlowly()
+// missDeadline drains n1 so that the time is over while the cluster web is being stored.
+func missDeadline(t *testing.T, l *rig, c api.OperatorClient) {
+	t.Helper()
 	var got *api.DrainedCluster
-	for within := uint64(500); !strings.Contains(got.GetProblem(), "its checkpoint goes on"); within *= 2 {
+	for within := uint64(500); !strings.Contains(got.GetProblem(), "its checkpoint may go on"); within *= 2 {
 		e, err := follow(c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n1", WithinMs: within}))
 		if err != nil || within > 10_000 { // a slow machine needs time to begin storing
 			t.Fatalf("%v, %v", e, err)
@@ -57,6 +55,58 @@ func TestRescue_LetsItsCheckpointGoOnWhenTheTimeIsOver(t *testing.T) {
 		got = e.GetDrain().GetClusters()[0]
 	}
 	l.await("the guests run", func() bool { return !l.agents["n1"].Paused("web") })
+}
+
+func TestRescue_LateCheckpointGivesWay(t *testing.T) {
+	l := newRig(t, "n1")
+	c := l.ready(0)
+	c.running("web", "a", "b")
+	defer l.agents["n1"].StoreSlowly()()
+	missDeadline(t, l, c)
+	if _, err := c.stopCluster("web"); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestRescue_AbortsIfAnAgentIsTooOldToLetItsGuestsRunOn(t *testing.T) {
+	l := newRig(t, "n1")
+	l.agents["n1"].Amend(func(n *api.NodeInfo) { n.Features = []string{api.FeatureFinal} })
+	c := l.ready(0)
+	c.running("web", "a", "b")
+	defer l.agents["n1"].StoreSlowly()()
+	missDeadline(t, l, c)
+	l.await("the checkpoint has ended", func() bool {
+		ops, _ := c.ListOperations(t.Context(), &api.ListOperationsRequest{Cluster: "web"})
+		return len(ops.GetOperations()) > 0 && !slices.ContainsFunc(ops.GetOperations(), func(op *api.Operation) bool {
+			return op.GetState() == api.OperationState_OPERATION_STATE_RUNNING
+		})
+	})
+	c.wantGoingOn()
+}
+
+func TestRescue_KeepsGuestsThatHaveTheLastCopyOfABaseImage(t *testing.T) {
+	l := newRig(t, "n1")
+	c := l.ready(0)
+	c.running("web", "a", "b")
+	l.agents["n1"].LoseBase("/srv/base.raw")
+	e, err := follow(c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n1", WithinMs: 60_000}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := e.GetDrain().GetClusters()[0]
+	if got.GetCheckpointId() == "" || !strings.Contains(got.GetProblem(), "runs on") ||
+		!strings.Contains(strings.Join(got.GetWarnings(), ""), "/srv/base.raw") {
+		t.Errorf("%v; want a checkpoint, a problem, and a warning that names the file", got)
+	}
+	c.wantGoingOn()
+}
+
+func TestRescue_LetsItsCheckpointGoOnWhenTheTimeIsOver(t *testing.T) {
+	l := newRig(t, "n1")
+	c := l.ready(0)
+	c.running("web", "a", "b")
+	release := l.agents["n1"].StoreSlowly()
+	missDeadline(t, l, c)
 	release()
 	l.await("the checkpoint is durable", func() bool { return len(l.committed("web")) == 1 })
 	l.await("the cluster is free", func() bool {

@@ -83,12 +83,6 @@ func (e evacuation) needsNode(c store.Cluster) bool {
 	return len(c.GuestsOn(e.node)) > 0 || c.Job.Runs() && slices.Contains(e.Nodes.Hosting(c.Job.API()), e.node)
 }
 
-// automatic returns the automatic checkpoint of a cluster that is in progress.
-func (e evacuation) automatic(cluster string) (f life.Flight) {
-	f.Elapsed, f.Rest = e.Operations.InProgress(cluster)
-	return f
-}
-
 func (e evacuation) say(format string, args ...any) {
 	e.progress(&api.Event{Step: stepDrain, Node: e.node, Text: fmt.Sprintf(format, args...)})
 }
@@ -136,7 +130,7 @@ func (e evacuation) exempt(ctx context.Context, c store.Cluster) *api.DrainedClu
 		return &api.DrainedCluster{Name: c.Name, Left: "its guests on the node are adopted, and are left to their owner"}
 	}
 	_ = wait.Until(ctx, lookEvery, func() (bool, error) { // if the time is up, the checkpoint says so
-		return !life.Outlook{Left: time.Until(e.deadline), Stable: e.cost}.Spares(e.automatic(c.Name)), nil
+		return !life.Outlook{Left: time.Until(e.deadline), Stable: e.cost}.Spares(e.Operations.InBackground(c.Name)), nil
 	})
 	taken, err := e.Operations.Checkpoint(ctx, &api.CheckpointRequest{Cluster: c.Name}, e.progress)
 	entry := drained(c.Name, taken.GetCheckpoint(), err)
@@ -172,8 +166,8 @@ func (e evacuation) park(ctx context.Context, before store.Cluster) *api.Drained
 			busy(cmp.Or(e.Term.Claimed(name), "another command") + " is in progress")
 		default:
 			outlook, again := r.outlook(ctx, c), false
-			if outlook.Spares(e.automatic(name)) {
-				busy("an automatic checkpoint is in progress, and may save more than a new one")
+			if outlook.Spares(e.Operations.InBackground(name)) {
+				busy("another checkpoint is in progress, and may save more than a new one")
 				break
 			}
 			taken, again, last = r.try(ctx, c, outlook)
@@ -191,6 +185,10 @@ func (e evacuation) park(ctx context.Context, before store.Cluster) *api.Drained
 		return drained(name, nil, fmt.Errorf("not saved: %w", err))
 	}
 	entry := drained(name, taken, nil)
+	if err == nil && taken != nil && !taken.GetStopped() {
+		entry.NotFinal, entry.Problem = "", "it was saved, but runs on, because "+taken.GetNotFinal()
+		return entry
+	}
 	entry.Warnings = slices.DeleteFunc(entry.Warnings, func(w string) bool { return w == life.WaitNotice(e.node) })
 	if err != nil {
 		entry.NotFinal = text.OneLine(err)

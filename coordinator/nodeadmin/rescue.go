@@ -29,7 +29,7 @@ type rescue struct {
 func (r *rescue) outlook(ctx context.Context, c store.Cluster) life.Outlook {
 	obstacle := r.Operations.TierObstacle(ctx, c)
 	o := life.Outlook{Left: time.Until(r.deadline), Stable: r.cost, Tiers: obstacle == nil, Tier: c.Tier.Cost}
-	o = o.Expecting(r.automatic(c.Name))
+	o = o.Expecting(r.Operations.InBackground(c.Name))
 	if o.Tiers {
 		r.warn(c, min(o.Stable, o.Tier), "even the tiers are too slow")
 	} else {
@@ -109,7 +109,7 @@ func (t *attempt) run(ctx context.Context) (*api.Checkpoint, error) {
 	case <-t.late:
 	}
 	return nil, fault.New(fault.Deadline, "its time is over, so its guests run again; "+
-		"its checkpoint goes on, and `fermata checkpoints list %s` shows whether it succeeds", t.cluster.Name)
+		"its checkpoint may go on, and `fermata checkpoints list %s` shows whether it succeeds", t.cluster.Name)
 }
 
 func (t *attempt) isLate() bool {
@@ -135,12 +135,15 @@ func (t *attempt) note(e *api.Event) {
 	}
 }
 
+// commitTime is how long a checkpoint that is stored may exceed the deadline, and still stop its cluster.
+const commitTime = 3 * time.Second
+
 // watch is an operation.Watch.
 func (t *attempt) watch() (letRun bool, _ error) {
 	switch left := time.Until(t.deadline); {
 	case left > 0 && t.ladder.Overtakes(t.rung, t.outlook, left, t.meter.Flight(t.cost, time.Now())):
 		return false, life.ErrOvertaken
-	case left > 0:
+	case left > 0, left > -commitTime && t.meter.Stored():
 		return false, nil
 	case !t.meter.Storing():
 		return false, errors.New("its time is over")

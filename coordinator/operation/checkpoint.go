@@ -64,7 +64,7 @@ func (r *Runner) Checkpoint(ctx context.Context, req *api.CheckpointRequest, p P
 	if err := r.admit(ctx, req.GetCluster()); err != nil {
 		return nil, err
 	}
-	if err := r.awaitTurn(ctx, req); err != nil {
+	if err := r.awaitTurn(ctx, req, p); err != nil {
 		return nil, err
 	}
 	if req.GetThenStop() {
@@ -91,7 +91,11 @@ func (r *Runner) BeginCheckpoint(ctx context.Context, req *api.CheckpointRequest
 		detached, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 		defer cancel(nil)
 		defer context.AfterFunc(r.Term.Context(), func() { cancel(term.ErrDeposed) })()
-		_, err := r.Checkpoint(detached, req, func(*api.Event) { tell(nil) })
+		_, err := r.Checkpoint(detached, req, func(e *api.Event) {
+			if e.GetStep() != stepTurn {
+				tell(nil)
+			}
+		})
 		tell(err)
 	})
 	if !runs {

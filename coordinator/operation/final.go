@@ -26,8 +26,9 @@ type final struct {
 	meter *pace.Meter
 
 	obstacle error // why the guests run on after the cut, as they do with older agents
-	woken    bool  // the order's watch has let the guests run
 	stopping bool  // the end of the guests has been tried
+
+	late *lateness // nil until the order's watch lets the guests run
 }
 
 func (r *Runner) finalising(o order) *final {
@@ -51,12 +52,33 @@ func (f *final) limited(ctx context.Context, work func(context.Context) error) e
 }
 
 func (f *final) givesUp() error {
-	letRun, err := f.order.watch()
-	if letRun && !f.woken {
-		f.woken = true
-		f.resume()
+	if f.late != nil {
+		return context.Cause(f.late.ousted)
 	}
+	letRun, err := f.order.watch()
+	if !letRun {
+		return err
+	}
+	if f.stay != nil && slices.ContainsFunc(f.infos, lacks(api.FeatureRunOn)) { // only an abort would wake all guests
+		return errTimeOver
+	}
+	f.late = f.recede()
+	f.resume()
 	return err
+}
+
+// lateness is the state of a checkpoint that goes on after its time. Like an automatic one, it gives way.
+type lateness struct {
+	ousted context.Context // ends when it has to
+	unlist func()
+}
+
+func (f *final) recede() *lateness {
+	ousted, giveWay := context.WithCancelCause(context.Background())
+	entry := pace.Entry{Meter: f.meter, Usual: f.estimate.Mean, Transient: f.req.GetTransient()}
+	l := &lateness{ousted: ousted, unlist: f.flights.Add(f.order.req.GetCluster(), entry)}
+	f.Term.Recede(f.order.req.GetCluster(), giveWay)
+	return l
 }
 
 func (f *final) plan(ctx context.Context) error {
@@ -68,7 +90,7 @@ func (f *final) plan(ctx context.Context) error {
 			return fault.New(fault.Invalid, "guest %s is adopted, so only its owner can end it", g.Name)
 		}
 	}
-	if i := slices.IndexFunc(f.infos, cannotStay); i >= 0 {
+	if i := slices.IndexFunc(f.infos, lacks(api.FeatureFinal)); i >= 0 {
 		f.obstacle = fmt.Errorf("the agent or QEMU of node %s is too old to keep guests paused", f.infos[i].GetName())
 	}
 	if f.obstacle != nil {
@@ -82,8 +104,9 @@ func (f *final) plan(ctx context.Context) error {
 	return nil
 }
 
-func cannotStay(n *api.NodeInfo) bool {
-	return n.GetAlive() && !slices.Contains(n.GetFeatures(), api.FeatureFinal)
+// lacks returns a test for a node that is alive, and whose agent does not have a feature.
+func lacks(feature string) func(*api.NodeInfo) bool {
+	return func(n *api.NodeInfo) bool { return n.GetAlive() && !slices.Contains(n.GetFeatures(), feature) }
 }
 
 func (f *final) run(ctx context.Context) (result *api.Event, err error) {
@@ -91,6 +114,9 @@ func (f *final) run(ctx context.Context) (result *api.Event, err error) {
 		result, err = f.checkpoint.run(ctx)
 		return err
 	})
+	if f.late != nil {
+		f.late.unlist()
+	}
 	if err == nil && f.order.then == thenMove { // the guests wait for the restart
 		return result, nil
 	}

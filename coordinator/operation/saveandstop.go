@@ -12,6 +12,7 @@ import (
 	"fermata/coordinator/incarnate"
 	"fermata/coordinator/internal/claim"
 	"fermata/coordinator/internal/life"
+	"fermata/coordinator/rounds"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -46,11 +47,13 @@ type order struct {
 // run again and are not stopped, but the checkpoint goes on.
 type Watch func() (letRun bool, err error)
 
+var errTimeOver = errors.New("its time is over")
+
 // until returns a Watch that ends the checkpoint at a deadline, unless that is zero.
 func until(deadline time.Time) Watch {
 	return func() (bool, error) {
 		if !deadline.IsZero() && time.Now().After(deadline) {
-			return false, errors.New("its time is over")
+			return false, errTimeOver
 		}
 		return false, nil
 	}
@@ -94,8 +97,10 @@ func (f *final) stop(ctx context.Context, taken *api.Checkpoint) error {
 	o := &stop{Runner: f.Runner, name: f.cluster.Name, progress: f.progress, cluster: f.cluster}
 	var goOn error
 	switch {
-	case f.woken:
+	case f.late != nil:
 		goOn = errors.New("its time was over before it was stored")
+	case f.order.then == thenWait && rounds.Lack(taken.GetGuests()) != nil: // there may still be time to copy it
+		goOn = rounds.Lack(taken.GetGuests())
 	case f.order.then == thenWait:
 		taken.Warnings = append(taken.Warnings, life.WaitNotice(f.order.node))
 		o.waits = store.Waiting{Checkpoint: taken.GetEpoch(), Node: f.order.node}
@@ -180,7 +185,7 @@ type Parking struct {
 }
 
 // Park takes a final checkpoint of a cluster, stops it, and leaves it waiting. It stops the guests even if they have
-// run since the cut, because the node would end some of them.
+// run since the cut, because the node would end some of them. They go on only if the checkpoint could not be restarted.
 //
 // On error: the class is busy if the cluster has to wait for its turn, or has left the node meanwhile.
 func (r *Runner) Park(ctx context.Context, parking Parking, p Progress) (*api.Checkpoint, error) {

@@ -2,9 +2,11 @@ package operation
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"fermata/coordinator/internal/life"
+	"fermata/coordinator/internal/pace"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
@@ -25,19 +27,23 @@ func (w watched) run(ctx context.Context) (*api.Event, error) {
 
 // watch lists an automatic checkpoint as in progress until end is called.
 func (c *checkpoint) watch(usual time.Duration) (end func()) {
-	c.progress, end = c.flights.Add(c.cluster.Name, usual)
-	return end
+	meter := pace.New(time.Now())
+	c.progress = func(e *api.Event) { meter.Note(e, time.Now()) }
+	return c.flights.Add(c.cluster.Name, pace.Entry{Meter: meter, Usual: usual, Transient: c.req.GetTransient()})
 }
 
-// InProgress returns for how long an automatic checkpoint of a cluster has been in progress, and how long it is
-// expected to go on. Both are zero if there is none.
-func (r *Runner) InProgress(cluster string) (elapsed, rest time.Duration) {
+// InBackground returns the checkpoint of a cluster that would give way to an operator's command, if there is one.
+func (r *Runner) InBackground(cluster string) life.Flight {
 	f, _ := r.flights.Of(cluster)
-	return f.Elapsed, f.Rest
+	return f
 }
+
+// stepTurn is the step of a checkpoint that has not begun, because it lets another one end.
+const stepTurn = "wait"
 
 // awaitTurn returns when a request with a deadline may claim its cluster. It refuses one that would not be begun.
-func (r *Runner) awaitTurn(ctx context.Context, req *api.CheckpointRequest) error {
+func (r *Runner) awaitTurn(ctx context.Context, req *api.CheckpointRequest, p Progress) error {
+	tell := sync.OnceFunc(func() { p(&api.Event{Step: stepTurn, Text: "letting an automatic checkpoint end"}) })
 	return wait.Until(ctx, 200*time.Millisecond, func() (bool, error) {
 		if req.GetFinishByUnixNs() == 0 || r.Term.Claimed(req.GetCluster()) == "" {
 			return true, nil
@@ -48,14 +54,19 @@ func (r *Runner) awaitTurn(ctx context.Context, req *api.CheckpointRequest) erro
 		} else if err != nil || c.first != nil {
 			return true, nil // the plan is made again
 		}
-		f, _ := r.flights.Of(req.GetCluster())
-		left := r.Clock.Until(time.Unix(0, req.GetFinishByUnixNs()))
-		return !life.Outlook{Left: left, Stable: c.estimate.Bound()}.Spares(f), nil
+		f := r.InBackground(req.GetCluster())
+		o := life.Outlook{Left: r.Clock.Until(time.Unix(0, req.GetFinishByUnixNs())), Stable: c.estimate.Bound()}
+		fitsNow, refusedThen := o.Expecting(f).Stable <= o.Left, f.Rest+o.Stable > o.Left
+		if !o.Spares(f) || fitsNow && refusedThen {
+			return true, nil
+		}
+		tell()
+		return false, nil
 	})
 }
 
-// AwaitAutomatic lets an automatic checkpoint of a cluster end, unless it stands still for as long as a checkpoint
-// takes. A job that is about to be killed may have time for the rest of that checkpoint, but not for a whole new one.
+// AwaitAutomatic lets an automatic checkpoint of a cluster go on for as long as a checkpoint takes, and longer if it is
+// almost complete. A job that is about to be killed may have time for that rest, but not for a whole new checkpoint.
 func (r *Runner) AwaitAutomatic(ctx context.Context, cluster string) {
 	_, awaited := r.flights.Of(cluster)
 	if awaited == nil || r.Term.Claimed(cluster) != automaticCheckpoint {
@@ -65,8 +76,9 @@ func (r *Runner) AwaitAutomatic(ctx context.Context, cluster string) {
 	if c.plan(ctx) != nil {
 		return // the checkpoint that follows reports it
 	}
+	limit := time.Now().Add(max(c.estimate.Bound(), time.Second))
 	_ = wait.Until(ctx, 10*time.Millisecond, func() (bool, error) { // if the caller has gone, nothing follows
-		_, now := r.flights.Of(cluster)
-		return now != awaited || awaited.Stalled(time.Now()) > max(c.estimate.Bound(), time.Second), nil
+		f, now := r.flights.Of(cluster)
+		return now != awaited || time.Now().After(limit) && f.Rest > f.Elapsed/4, nil
 	})
 }

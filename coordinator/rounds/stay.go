@@ -1,6 +1,7 @@
 package rounds
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -165,16 +166,21 @@ func (s *Stay) all(ctx context.Context, resume bool, good func(*api.StayRoundRep
 	return nil
 }
 
-// lackOf returns an error if a restart from these images would lack a file.
-func lackOf(images []*api.NodeImage) error {
-	for _, image := range images {
-		for _, g := range image.GetReports() {
-			if g.GetRestartNeeds() != "" {
-				return fmt.Errorf("guest %s may have the last copy of a base image", g.GetName())
-			}
+// Lack returns an error if a restart of these guests would lack a file.
+func Lack(guests []*api.GuestReport) error {
+	for _, g := range guests {
+		if g.GetRestartNeeds() != "" {
+			return fmt.Errorf("guest %s may have the last copy of a base image", g.GetName())
 		}
 	}
 	return nil
+}
+
+func lackOf(images []*api.NodeImage) (err error) {
+	for _, image := range images {
+		err = cmp.Or(err, Lack(image.GetReports()))
+	}
+	return err
 }
 
 // Paused returns nil if nothing is lost by ending the guests: all nodes confirm that none has run since the cut, and

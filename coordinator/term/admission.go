@@ -111,6 +111,17 @@ func (a *admission) Ending(cluster string) {
 	}
 }
 
+// Recede says that the operation on a cluster gives way from now on, like automatic work. Its holder calls it.
+func (a *admission) Recede(cluster string, giveWay context.CancelCauseFunc) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if holder := a.running[cluster]; holder != nil {
+		receded := &admitted{Work: holder.Work, begun: holder.begun, ended: holder.ended} // others read holder unlocked
+		receded.GiveWay = giveWay
+		a.running[cluster] = receded
+	}
+}
+
 // Claimed describes the operation that holds a cluster, or returns an empty string.
 func (a *admission) Claimed(cluster string) string {
 	a.mu.Lock()

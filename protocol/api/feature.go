@@ -14,6 +14,7 @@ const (
 	FeatureMembersDigest  = "members-digest"  // PrepareRoundRequest.members_sha256
 	FeatureOwnPacks       = "own-packs"       // CreateGuestsRequest.more_packs_in
 	FeaturePoweredOff     = "powered-off"     // GuestImage.powered_off and PrepareRoundRequest.leaves_out
+	FeatureRunOn          = "run-on"          // StayRoundRequest.run_on
 	FeatureSignedFrames   = "signed-frames"   // no field: its links name the sender of a frame with a foreign source
 	FeatureTakeBack       = "take-back"       // no field: its rounds take back packs that a sweep has condemned
 	FeatureTopology       = "topology"        // topology, pin and huge_pages of GuestSpec
@@ -29,6 +30,7 @@ func Features() []string {
 		FeatureDiskKinds, FeatureFencing, FeatureGateway, FeatureHooks, FeatureMembersDigest,
 		FeaturePoweredOff, FeatureTakeBack, FeatureTopology, FeatureTrickle, FeatureWatchdogDevice,
 		FeatureLazyMemory, FeatureFaults, FeatureUserDataParts, FeatureFinal, FeatureSignedFrames, FeatureOwnPacks,
+		FeatureRunOn,
 	}
 }
 

@@ -438,6 +438,9 @@ func (a *attempt) save(ctx context.Context, why Warning) {
 	}
 	a.saved = true
 	a.Notice("took %s in %s", result.GetCheckpoint().GetId(), time.Since(asked).Round(time.Millisecond))
+	for _, warning := range result.GetCheckpoint().GetWarnings() {
+		a.Notice("warning: %s", warning)
+	}
 	if why := result.GetCheckpoint().GetNotFinal(); why != "" {
 		a.Notice("it was not final, so the next attempt may repeat some work: %s", why)
 	}

@@ -53,11 +53,13 @@ func (l *Ladder) Next(o Outlook) Rung {
 var ErrOvertaken = errors.New("the repository is too slow, so the tiers take over")
 
 // Overtakes reports whether a try in progress is given up for the tiers. began is the outlook with which it began.
-// The first try in the repository gets half of the time in any case, because its speed shows only after a while.
+// The first try in the repository gets half of the time in any case, because its speed shows only after a while. It
+// keeps the rest as long as it is well in time.
 func (l *Ladder) Overtakes(try Rung, began Outlook, left time.Duration, f Flight) bool {
 	now := began
 	now.Left = left
-	return began.Tiers && !try.Transient && l.failures == 0 && left < began.Left/2 && !now.Spares(f)
+	return began.Tiers && !try.Transient && l.failures == 0 && left < began.Left/2 &&
+		withMargin(f.Rest) > left && now.isKeptLateBy(f)
 }
 
 // Failed notes that a try has failed before it ended any guest. It reports whether another follows, and the pause
@@ -83,12 +85,18 @@ func (l *Ladder) Failed(tried Rung, err error, left time.Duration) (pause time.D
 type Flight struct {
 	Elapsed time.Duration
 	Rest    time.Duration // that it is expected to need
+	Work    time.Duration // the same by its speed alone; 0 if that is unknown, as when it stands still
+
+	Transient bool
 }
+
+// withMargin allows for the error of an estimate.
+func withMargin(d time.Duration) time.Duration { return d * 5 / 4 }
 
 // Expecting returns the outlook with the evidence of a stable checkpoint in progress. The guests may have become
 // busier, or the repository slower, than the estimates know. A new checkpoint has to store at least as much.
 func (o Outlook) Expecting(f Flight) Outlook {
-	o.Stable = max(o.Stable, (f.Elapsed+f.Rest)*5/4)
+	o.Stable = max(o.Stable, withMargin(f.Elapsed+f.Rest))
 	return o
 }
 
@@ -104,16 +112,23 @@ func (o Outlook) need() time.Duration {
 // follow each other at once would keep a rescue waiting.
 const hardlyBegun = 500 * time.Millisecond
 
-// Spares reports whether a checkpoint in progress is allowed to go on, instead of being aborted for a new one. A rescue
-// never gives up something that would have saved more than it can. So it aborts only if the new checkpoint is expected
-// to fit now, but no longer after the end of the other.
+// Spares reports whether a checkpoint in the background is allowed to go on, instead of being aborted for a new one. A
+// rescue never gives up something that would have saved more than it can.
 func (o Outlook) Spares(f Flight) bool {
-	need := o.Expecting(f).need()
 	switch {
 	case f.Elapsed < hardlyBegun:
 		return false
-	case need > o.Left, f.Rest+need <= o.Left:
-		return true
+	case f.Transient && !o.Tiers: // its copies leave with the nodes
+		return false
+	case f.Work > withMargin(o.Left): // a final one may still fit, because it leaves no processors to the guests
+		return false
 	}
-	return f.Rest < need/4 // so little is not worth the risk that the new one fails
+	return !o.isKeptLateBy(f)
+}
+
+// isKeptLateBy reports whether a new checkpoint is expected to fit now, but no longer after the end of another.
+func (o Outlook) isKeptLateBy(f Flight) bool {
+	need := o.Expecting(f).need()
+	almostOver := f.Rest < need/4 // so little is not worth the risk that the new one fails
+	return need <= o.Left && f.Rest+need > o.Left && !almostOver
 }

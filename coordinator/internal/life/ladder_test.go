@@ -60,9 +60,9 @@ func TestSpares_LosesNoCheckpointForOneThatIsTooLate(t *testing.T) {
 		for elapsed := sec; elapsed < takes; elapsed += sec {
 			for left := sec; left <= 100*sec; left += sec {
 				for _, estimate := range []time.Duration{sec, takes, 2 * takes} {
-					f := Flight{Elapsed: elapsed, Rest: takes - elapsed}
+					f := Flight{Elapsed: elapsed, Rest: takes - elapsed, Work: takes - elapsed}
 					spared := Outlook{Left: left, Stable: estimate}.Spares(f)
-					if !spared && takes > left {
+					if !spared && takes > left && f.Rest <= left {
 						t.Fatalf("%+v is aborted for a checkpoint of %s, with %s left", f, takes, left)
 					}
 					if spared && 2*takes <= left && f.Rest+takes > left {
@@ -80,6 +80,25 @@ func TestSpares_LosesNoCheckpointForOneThatIsTooLate(t *testing.T) {
 	}
 }
 
+func TestSpares_OnlyWhatMaySaveTheWork(t *testing.T) {
+	alone, tiers := Outlook{Left: 60 * sec, Stable: 100 * sec}, Outlook{Left: 60 * sec, Stable: 100 * sec, Tiers: true}
+	for name, c := range map[string]struct {
+		Outlook
+		Flight
+		want bool
+	}{
+		"it advances, but too slowly":         {alone, Flight{Elapsed: 10 * sec, Rest: 90 * sec, Work: 90 * sec}, false},
+		"it may be just in time":              {alone, Flight{Elapsed: 10 * sec, Rest: 65 * sec, Work: 65 * sec}, true},
+		"it stands still near its end":        {alone, Flight{Elapsed: 100 * sec, Rest: 90 * sec}, true},
+		"it goes to tiers that stay":          {tiers, Flight{Elapsed: sec, Rest: sec, Transient: true}, true},
+		"it goes to tiers that leave as well": {alone, Flight{Elapsed: sec, Rest: sec, Transient: true}, false},
+	} {
+		if got := c.Spares(c.Flight); got != c.want {
+			t.Errorf("%s: %t", name, got)
+		}
+	}
+}
+
 func TestOvertakes_GivesUpOnlyWhatWouldKeepTheTiersFromBeingInTime(t *testing.T) {
 	began := Outlook{Left: 60 * sec, Stable: 20 * sec, Tiers: true, Tier: 10 * sec}
 	for name, c := range map[string]struct {
@@ -88,7 +107,8 @@ func TestOvertakes_GivesUpOnlyWhatWouldKeepTheTiersFromBeingInTime(t *testing.T)
 	}{
 		"in the first half":           {40 * sec, 100 * sec, false},
 		"time for both":               {25 * sec, 10 * sec, false},
-		"too slow":                    {25 * sec, 20 * sec, true},
+		"well in time":                {25 * sec, 19 * sec, false},
+		"too slow":                    {25 * sec, 24 * sec, true},
 		"nearly complete":             {11 * sec, 2 * sec, false},
 		"the tiers are too late, too": {5 * sec, 20 * sec, false},
 	} {

@@ -5,32 +5,32 @@ import (
 	"time"
 
 	"fermata/coordinator/internal/life"
-	"fermata/protocol/api"
 )
 
-// Board knows the checkpoints in progress, at most one for each cluster. The zero value is ready for use.
+// Board knows the checkpoints that go on in the background, at most one for each cluster. The zero value is ready for use.
 //
 // Concurrency: safe for use by several goroutines.
 type Board struct {
 	mu      sync.Mutex
-	flights map[string]flight // by cluster; guarded by mu
+	flights map[string]Entry // by cluster; guarded by mu
 }
 
-type flight struct {
+// Entry is a checkpoint on a Board.
+type Entry struct {
 	*Meter
-	usual time.Duration
+	Usual     time.Duration // that earlier ones took
+	Transient bool
 }
 
-// Add lists a checkpoint until remove is called. usual is how long earlier ones took, and note takes its events.
-func (b *Board) Add(cluster string, usual time.Duration) (note func(*api.Event), remove func()) {
-	m := New(time.Now())
+// Add lists a checkpoint until remove is called.
+func (b *Board) Add(cluster string, e Entry) (remove func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.flights == nil {
-		b.flights = map[string]flight{}
+		b.flights = map[string]Entry{}
 	}
-	b.flights[cluster] = flight{m, usual}
-	return func(e *api.Event) { m.Note(e, time.Now()) }, func() {
+	b.flights[cluster] = e
+	return func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		delete(b.flights, cluster)
@@ -40,10 +40,12 @@ func (b *Board) Add(cluster string, usual time.Duration) (note func(*api.Event),
 // Of returns the checkpoint in progress of a cluster, and its meter. They are zero and nil if there is none.
 func (b *Board) Of(cluster string) (life.Flight, *Meter) {
 	b.mu.Lock()
-	f, found := b.flights[cluster]
+	e, found := b.flights[cluster]
 	b.mu.Unlock()
 	if !found {
 		return life.Flight{}, nil
 	}
-	return f.Flight(f.usual, time.Now()), f.Meter
+	f := e.Flight(e.Usual, time.Now())
+	f.Transient = e.Transient
+	return f, e.Meter
 }

@@ -66,10 +66,19 @@ func (m *Meter) Stalled(now time.Time) time.Duration {
 
 // Storing reports whether a node has begun to store its part.
 func (m *Meter) Storing() bool {
+	return m.hasBeen(func(at position) bool { return at.step == string(round.StepPersist) && at.node != "" })
+}
+
+// Stored reports whether all nodes have stored their parts.
+func (m *Meter) Stored() bool {
+	return m.hasBeen(func(at position) bool { return at.step == string(round.StepCommit) })
+}
+
+func (m *Meter) hasBeen(there func(position) bool) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for at := range m.steps {
-		if at.step == string(round.StepPersist) && at.node != "" {
+		if there(at) {
 			return true
 		}
 	}
@@ -100,7 +109,7 @@ func (m *Meter) Flight(usual time.Duration, now time.Time) life.Flight {
 	elapsed, stalled := now.Sub(m.begun), m.Stalled(now)
 	node, rest := m.Slowest(now)
 	if node == "" || stalled > elapsed/2 { // its speed is unknown
-		rest = usual - elapsed
+		return life.Flight{Elapsed: elapsed, Rest: max(usual-elapsed, stalled)}
 	}
-	return life.Flight{Elapsed: elapsed, Rest: max(rest, stalled)}
+	return life.Flight{Elapsed: elapsed, Rest: max(rest, stalled), Work: rest}
 }
