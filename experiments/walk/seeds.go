@@ -113,6 +113,8 @@ func walkIn(ctx context.Context, cfg walker.Config, progress io.Writer) (out out
 	if cfg.Settings.Cgroups {
 		if cfg.Cgroup = newCgroup(); cfg.Cgroup != "" {
 			defer func() { err = errors.Join(err, removeCgroup(cfg.Cgroup)) }()
+		} else {
+			fmt.Fprintln(io.MultiWriter(log, progress), "this machine allows no control group, so the guests get none")
 		}
 	}
 	request, err := json.Marshal(cfg)

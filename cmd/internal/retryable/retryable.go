@@ -13,7 +13,8 @@ import (
 // Set is a row of the table: the classes of errors that are retryable for one kind of caller.
 type Set []fault.Class
 
-// The table. A new caller takes Transient, unless the reason of another row applies to it.
+// The table. A new caller takes Transient, unless the reason of another row applies to it. The search for a
+// leader, in protocol/client, lies below these callers and goes on after the same classes.
 var (
 	// Busy is for a call that must not run twice, or whose failure is a result, as in a trial. It was refused, because
 	// other work was in its way.

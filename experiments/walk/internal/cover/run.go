@@ -16,7 +16,7 @@ const module = "fermata/"
 // subjects are the measured packages, each with those below it.
 var subjects = []string{
 	"nodeagent/capture", "nodeagent/internal/pages", "nodeagent/member", "nodeagent/fabric", "nodeagent/lifecycle",
-	"coordinator/operation",
+	"coordinator/operation", "coordinator/internal/life",
 }
 
 // BuildFlags returns the flags of "go build" for a binary that counts, and also has these tags.
@@ -52,7 +52,7 @@ func Begin(ctx context.Context) (*Run, error) {
 	if r.Counters, err = os.MkdirTemp("/dev/shm", "fermata-counters-"); err != nil {
 		return nil, err
 	}
-	return r, os.Chmod(r.Counters, os.ModeSticky|0o777) // jobs have another user
+	return r, os.Chmod(r.Counters, 0o777) // jobs have another user, whose programs replace the file of metadata
 }
 
 // End adds the run to the sum in a directory, and removes the counters.

@@ -45,7 +45,7 @@ func (c Copy) IsTwin(o Copy) bool { return c.Cluster == o.Cluster && c.Guest == 
 // judgeCopies checks that no guest has run after a newer copy of it, unless its node could not be told to end it.
 func judgeCopies(t Turn) error {
 	for _, old := range t.Copies {
-		if slices.Contains(t.Away, old.Node) || slices.Contains(t.Unended, old.Node) {
+		if slices.Contains(t.Unended, old.Node) {
 			continue
 		}
 		for _, c := range t.Copies {

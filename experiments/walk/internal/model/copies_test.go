@@ -45,8 +45,8 @@ func TestJudge_Copies(t *testing.T) {
 		"news of an end is late": {Turn{Copies: []Copy{ended(runs, 22), moved}}, ""},
 		"old copy still runs":    {Turn{Copies: []Copy{ended(confirmed(runs, 22), 23), moved}}, SecondCopy},
 		"old copy is resumed":    {Turn{Copies: []Copy{ended(qemu("g1", "n1", 1, 2, 18, 22), 23), moved}}, SecondCopy},
-		"its node is away":       {Turn{Copies: []Copy{confirmed(runs, 22), moved}, Away: []string{"n1"}}, ""},
-		"the other node is away": {Turn{Copies: []Copy{confirmed(runs, 22), moved}, Away: []string{"n2"}}, SecondCopy},
+		"its node is away":       {Turn{Copies: []Copy{confirmed(runs, 22), moved}, Unended: []string{"n1"}}, ""},
+		"the other node is away": {Turn{Copies: []Copy{confirmed(runs, 22), moved}, Unended: []string{"n2"}}, SecondCopy},
 
 		"short stand":          {Turn{Copies: []Copy{runs, qemu("g2", "n2", 1, 2, 20, 27)}}, ""},
 		"long stand":           {Turn{Copies: []Copy{stands}}, LongPause},

@@ -28,7 +28,7 @@ type Turn struct {
 	Wiped    []string  // nodes that have lost their tiers
 	EtcdLost time.Time // when etcd went back to a snapshot; zero: it did not
 
-	Unended  []string      // nodes that may have been unable to end guests, besides those that were away
+	Unended  []string      // nodes that may have been unable to end guests
 	Leaves   []Leave       // without a beginning or an end, one has that of the turn
 	MaxStand time.Duration // without leave
 

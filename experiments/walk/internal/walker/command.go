@@ -40,8 +40,10 @@ type refusal struct {
 	status  int
 	said    string
 	excused bool
-	beside  []string // the steps that have disturbed it
-	inTime  bool     // it is that of a rescue that had the time
+
+	beside   []string // the steps that have disturbed it
+	inTime   bool     // it is that of a rescue that had the time
+	expected bool     // its command may fail so even if nothing disturbs it
 }
 
 func (r *refusal) Error() string {
@@ -66,6 +68,8 @@ func unexcused(err error) error {
 		return nil
 	case refused && r.status == statusCorrupt:
 		return model.Damage.Found("%v", r)
+	case refused && strings.Contains(r.said, "error while loading state"): // some devices check memory when they load
+		return model.WrongData.Found("QEMU has refused what was put back: %v", r)
 	case refused && r.inTime:
 		return model.FailedRescue.Found("%v%s", r, r.circumstances())
 	case refused:
@@ -126,11 +130,8 @@ func (a *act) call(c command) (report, error) {
 		if r.status == statusCorrupt {
 			a.note(func(t *turn) { t.Damage = append(t.Damage, r.Error()) })
 		}
-		if r.beside, r.inTime = a.others(), c.inTime && unsaved(r); r.inTime {
-			r.excused = foils.of(r.beside...)
-		} else {
-			r.excused = explains(r.beside, r) || c.excuse != nil && c.excuse(r)
-		}
+		r.beside, r.inTime, r.expected = a.others(), c.inTime && unsaved(r), c.excuse != nil && c.excuse(r)
+		r.excused = r.isExcused()
 		if r.excused || r.inTime || attempt == maxRepeats || !a.mayPass(r) {
 			return rep, r
 		}

@@ -4,16 +4,19 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"fermata/coordinator/history"
 	"fermata/experiments/walk/internal/model"
+	"fermata/protocol/api"
 )
 
-// Times of final rounds, from PROTOCOL.md.
 const (
-	stayLease   = 20 * time.Second // after which guests run again if their coordinator is silent
-	stayRenewal = stayLease / 5    // within which the coordinator hears that the guests of a node have run
+	// stayLease is the time after which the guests of a final round run again if their coordinator is silent.
+	stayLease = 20 * time.Second
+	// wakeTime is how long a coordinator may need to notice that the guests of a node have run, if its agent has died.
+	wakeTime = 5 * time.Second
 )
 
 // pausingOperations keep all guests of a cluster standing for as long as they need.
@@ -21,7 +24,7 @@ var pausingOperations = []string{history.Start, history.Stop, history.Restart, h
 
 // maxStand is how long a guest may stand without leave. A machine that is too busy for that lets a lease expire, which
 // gives leave.
-func (w *walker) maxStand() time.Duration { return stayRenewal + w.lease() + time.Second }
+func (w *walker) maxStand() time.Duration { return wakeTime + w.lease() }
 
 // allowStand gives guests leave to stand from a time until some time from now.
 func (w *walker) allowStand(l model.Leave, more time.Duration) {
@@ -49,23 +52,27 @@ func (w *walker) awaitSingle(ctx context.Context) error {
 }
 
 // noteCopies completes the turn with all QEMUs that there have been.
-func (w *walker) noteCopies() {
+func (w *walker) noteCopies() error {
 	t := &w.turn
 	t.Copies, t.MaxStand = w.rig.Copies(t.From), w.maxStand()
 	for _, c := range t.Copies {
-		if w.clusterNamed(c.Cluster) == nil { // campaigns and jobs hold their guests as they like
+		if w.clusterNamed(c.Cluster) == nil && !strings.HasPrefix(c.Cluster, visitorPrefix) {
+			// Campaigns and jobs hold their guests as they like.
 			t.Leaves = append(t.Leaves, model.Leave{Cluster: c.Cluster, Apart: true})
 		}
 	}
 	if t.lostNode() {
 		t.Leaves = append(t.Leaves, model.Leave{Apart: true})
+		w.saw("turns with a lost node", fmt.Sprint("after-a-fault-", len(t.Away) > len(t.lost)))
 	}
-	if slices.Contains(t.Away, w.rig.Head.Name) {
-		for _, n := range w.rig.Nodes {
-			t.Unended = append(t.Unended, n.Name)
+	for _, c := range w.clusters {
+		isIts := func(q model.Copy) bool { return q.Cluster == c.GetName() }
+		if c.GetState() == api.ClusterState_CLUSTER_STATE_RUNNING && !slices.ContainsFunc(t.Copies, isIts) {
+			return fmt.Errorf("no QEMU of cluster %s has connected to the rig", c.GetName())
 		}
 	}
+	return nil
 }
 
 // lostNode reports whether a lease has expired, which a busy machine can cause without a fault.
-func (t *turn) lostNode() bool { return slices.Contains(t.seen, history.NodeLost) }
+func (t *turn) lostNode() bool { return len(t.lost) > 0 }

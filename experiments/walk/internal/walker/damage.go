@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"fermata/coordinator/history"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/rig"
 )
@@ -39,6 +40,7 @@ func (a *act) damagePack() error {
 		}
 		damaged := v.turn.Taken[len(v.turn.Taken)-1].ID
 		v.note(func(t *turn) {
+			t.awaited = append(t.awaited, history.Damage)
 			t.Lossy = true // a second restart may follow by itself
 			t.Restores = append(t.Restores, model.Restore{Span: model.Span{From: time.Now()}, Cluster: v.cluster})
 		})

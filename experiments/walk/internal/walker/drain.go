@@ -116,7 +116,7 @@ func (a *act) clear(c command, nodes ...string) error {
 	}
 	a.note(func(t *turn) { t.cordoned = append(t.cordoned, nodes...) })
 	end := a.stampAll()
-	line := c.line
+	line, inTime := c.line, c.inTime
 	c.reports, c.failed = true, func(from time.Time) {
 		a.note(func(t *turn) { t.mayFall = true })
 		for _, c := range a.clusters {
@@ -142,8 +142,12 @@ func (a *act) clear(c command, nodes ...string) error {
 				a.saw("clusters drained", what)
 			}
 		}
-		if c.NotFinal != "" && !a.shared && !a.mayPass(&refusal{status: statusAborted}) {
+		switch {
+		case c.NotFinal == "" && !(c.NotDurable && inTime), a.isUpset():
+		case c.NotFinal != "":
 			return model.FailedStep.Found("fermata %s: cluster %s has repeated work: %s", line, c.Name, c.NotFinal)
+		default:
+			return model.FailedRescue.Found("fermata %s: the checkpoint of %s is not durable", line, c.Name)
 		}
 	}
 	return nil

@@ -16,11 +16,17 @@ func exits(statuses ...int) reason {
 	return func(r *refusal) bool { return slices.Contains(statuses, r.status) }
 }
 
-// mentions looks at the command line and the message. A drain gives all its problems the same status.
+// mentions looks at the message. A drain gives all its problems the same status.
 func mentions(expression string) reason {
 	pattern := regexp.MustCompile(expression)
-	return func(r *refusal) bool { return pattern.MatchString(r.Error()) }
+	return func(r *refusal) bool { return pattern.MatchString(r.said) }
 }
+
+func noLogin(r *refusal) bool {
+	return strings.HasPrefix(r.line, "cp ") || strings.HasPrefix(r.line, "exec ")
+}
+
+func both(a, b reason) reason { return func(r *refusal) bool { return a(r) && b(r) } }
 
 func either(reasons ...reason) reason {
 	return func(r *refusal) bool { return slices.ContainsFunc(reasons, func(fits reason) bool { return fits(r) }) }
@@ -32,13 +38,12 @@ var (
 	busy        = exits(statusBusy)
 	missing     = exits(statusNotFound)
 	overdue     = mentions("time is over")
-	unsaved     = mentions("not saved")
-	noLogin     = mentions("^fermata (cp|exec) ")
+	unsaved     = mentions("not saved|it was saved, but|was lost before")
 	noRoom      = mentions("place guest|cordon")
 	undone      = exits(statusBusy, statusUnavailable, statusAborted)
 	silent      = either(undone, exits(statusDeadline, statusUnknown), noRoom, noLogin)
 	// A guest or a cluster has ended, has been replaced or is held, which a command may meet at any point.
-	gone = either(silent, exits(statusInvalid, statusNotFound), mentions(`status 1: .*(guest|QEMU)`))
+	gone = either(silent, exits(statusInvalid, statusNotFound), both(exits(1), mentions("guest|QEMU")))
 	full = either(undone, exits(statusNoSpace), mentions("no space|is full|quota"))
 	bare = either(undone, mentions("is not there|no such file|read-only file system"))
 )
@@ -109,6 +114,20 @@ func explains(steps []string, r *refusal) bool {
 		slices.ContainsFunc(disturbancesOf(steps...), func(d disturbance) bool { return d.reason(r) })
 }
 
+// isExcused reports whether the other steps of its move explain a refusal.
+func (r *refusal) isExcused() bool {
+	if r.inTime {
+		return foils.of(r.beside...)
+	}
+	return r.expected || explains(r.beside, r)
+}
+
+// reconsider takes back an excuse that rests on steps which have turned out to do nothing.
+func (r *refusal) reconsider(skipped []string) {
+	r.beside = slices.DeleteFunc(r.beside, func(step string) bool { return slices.Contains(skipped, step) })
+	r.excused = r.excused && r.isExcused()
+}
+
 // blame adds a fault to those that disturb the move.
 func (a *act) blame(fault string) {
 	a.note(func(*turn) { a.steps = append(a.steps, fault) })
@@ -121,6 +140,11 @@ func (a *act) others() (steps []string) {
 		return slices.Delete(steps, a.index, a.index+1)
 	}
 	return nil
+}
+
+// isUpset reports whether a disturbance may have kept a command that has succeeded from doing its best.
+func (a *act) isUpset() bool {
+	return (holds | foils | lingers).of(a.others()...) || a.mayPass(&refusal{status: statusAborted})
 }
 
 // allowStandFor gives all guests leave to stand since a step began, if it can hold them. A cut waits for its budget at

@@ -54,8 +54,14 @@ func (a *act) holdOn(hosts []*rig.Host, strike func(*rig.Host) (rig.Undo, error)
 	return a.hold(undoAll, nil)
 }
 
-// away notes that others may not reach a host.
+// away notes that others may not reach the daemon of a host.
 func (a *act) away(h *rig.Host, why string) {
+	a.harmed(h, why)
+	a.note(func(t *turn) { t.Unended = append(t.Unended, h.Name) })
+}
+
+// harmed notes a fault on a host whose daemon goes on.
+func (a *act) harmed(h *rig.Host, why string) {
 	a.log("  %s: %s", h.Name, why)
 	a.note(func(t *turn) { t.Away = append(t.Away, h.Name) })
 }
@@ -85,7 +91,11 @@ func kill(role rig.Role) func(*act) error {
 		hosts := a.rig.Hosts()
 		for _, i := range a.rand.Perm(len(hosts)) {
 			if hosts[i].Kill(role) {
-				a.away(hosts[i], "killed")
+				if role == rig.Agent {
+					a.away(hosts[i], "killed")
+				} else {
+					a.harmed(hosts[i], "killed")
+				}
 				a.note(func(t *turn) {
 					t.mayFall, t.Lossy = t.mayFall || role == rig.QEMU, t.Lossy || role == rig.DataPlane
 				})

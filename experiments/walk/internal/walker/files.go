@@ -32,7 +32,7 @@ func (a *act) moveBase() error {
 
 // failSpill takes the disk for spilled memory away from a node, or lets it lose what it has got.
 func (a *act) failSpill() error {
-	if !a.Settings.Spill || !a.Settings.Shape.Busy || a.first.traits&saves == 0 {
+	if !a.Settings.Spill || !a.Settings.Shape.Busy || a.first.traits&(saves|onFinal) == 0 {
 		return errSkipped
 	}
 	n := a.busyNode()

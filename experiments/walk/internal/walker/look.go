@@ -186,6 +186,7 @@ func (w *walker) noteEvent(e *api.HistoryEntry) {
 		}
 	case history.NodeLost:
 		t.mayFall, t.Away, w.disturbed = true, append(t.Away, e.GetNode()), time.Now()
+		t.lost, t.Unended = append(t.lost, e.GetNode()), append(t.Unended, e.GetNode())
 	case history.Recovery + history.Done, history.Recovery + history.Failed:
 		t.Restores = append(t.Restores, model.Restore{
 			Span:    model.Span{From: time.Unix(0, op.GetBegunUnixNs()), To: time.Unix(0, e.GetUnixNs())},

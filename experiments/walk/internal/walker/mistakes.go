@@ -58,7 +58,7 @@ func (a *act) mistakes() error {
 // startWrong checks that a wrong cluster is refused when it is created or started, and can be removed.
 func (a *act) startWrong(keys string) error {
 	err := a.createFrom(fmt.Sprintf("name: %s\nguests: [{name: g1, accel: %s, %s}]\n", a.cluster, a.Accel, keys))
-	if r, refused := errors.AsType[*refusal](err); refused && r.status > 1 {
+	if r, refused := errors.AsType[*refusal](err); refused && isFinal(r) {
 		return nil
 	}
 	if err != nil {
@@ -67,9 +67,14 @@ func (a *act) startWrong(keys string) error {
 	return inTurn(func() error { return a.mustRefuse("cluster start " + a.cluster) }, a.dismiss)
 }
 
+// isFinal reports whether a status names a cause, and none that says to try again later.
+func isFinal(r *refusal) bool {
+	return r.status > 1 && !exits(statusBusy, statusDeadline, statusUnknown)(r)
+}
+
 // mustRefuse runs a command that must fail with a status that tells why.
 func (a *act) mustRefuse(line string) error {
-	_, err := a.call(command{line: line, excuse: func(r *refusal) bool { return r.status > 1 }})
+	_, err := a.call(command{line: line, excuse: isFinal})
 	if err == nil {
 		return model.FailedStep.Found("fermata %s was not refused", line)
 	}

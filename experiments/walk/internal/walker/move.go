@@ -62,10 +62,13 @@ func (w *walker) move(ctx context.Context, m plan.Move) error {
 	}
 	var taken []string
 	var failure error
-	for i, err := range w.perform(ctx, cluster, all, m.Seed) {
+	errs := w.perform(ctx, cluster, all, m.Seed)
+	for i, err := range errs {
 		outcome := Succeeded
-		if r, refused := errors.AsType[*refusal](err); refused && !r.excused && (len(all) > 1 || r.inTime) {
-			r.excused = w.readEvents(ctx) == nil && w.turn.lostNode() && gone(r)
+		if r, refused := errors.AsType[*refusal](err); refused {
+			if r.reconsider(idle(all, errs)); !r.excused && (len(all) > 1 || r.inTime) {
+				r.excused = w.readEvents(ctx) == nil && w.turn.lostNode() && gone(r)
+			}
 		}
 		if errors.Is(err, errSkipped) {
 			outcome = Skipped
@@ -99,6 +102,16 @@ func (w *walker) move(ctx context.Context, m plan.Move) error {
 		return w.audit(ctx, r, 1)
 	}
 	return nil
+}
+
+// idle returns the steps beside the first that have done nothing. A cancel has held a node even if it came too late.
+func idle(all []step, errs []error) (names []string) {
+	for i := 1; i < len(all); i++ {
+		if errors.Is(errs[i], errSkipped) && all[i].name != "cancel" && all[i].name != all[0].name {
+			names = append(names, all[i].name)
+		}
+	}
+	return names
 }
 
 // prepare gives a cluster the checkpoints that the steps of a move want.

@@ -56,8 +56,9 @@ func (w *walker) restAfter(ctx context.Context, work guest.Work) error {
 		return err
 	}
 	w.turn.To = time.Now()
-	w.noteCopies()
-	err = w.model.Judge(w.turn.Turn)
+	if err = w.noteCopies(); err == nil {
+		err = w.model.Judge(w.turn.Turn)
+	}
 	w.turn = turn{Turn: model.Turn{Span: model.Span{From: w.turn.To}}}
 	w.notePolicies()
 	return err

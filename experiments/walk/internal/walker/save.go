@@ -69,7 +69,7 @@ func (a *act) judgeHooks(rep report) error {
 		return nil
 	}
 	a.saw("checkpoints taken", "with failed hooks")
-	if a.shared || a.turn.injected || a.mayPass(&refusal{status: statusAborted}) {
+	if a.turn.injected || a.isUpset() {
 		return nil
 	}
 	return model.FailedStep.Found("the hooks of %s have failed: %v", rep.ID, rep.Warnings)

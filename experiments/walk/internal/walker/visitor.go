@@ -95,6 +95,11 @@ func (a *act) tightPause() error {
 			if unexcused(err) != nil {
 				return err
 			}
+			if err == nil {
+				if err := v.judgeBudget(b.pause); err != nil {
+					return err
+				}
+			}
 			v.saw("checkpoints with a tight budget", fmt.Sprint("taken-", err == nil))
 			if saved = saved || err == nil; v.oneIn(2) {
 				v.sleep(100 * time.Millisecond) // the working set opens again
@@ -108,6 +113,17 @@ func (a *act) tightPause() error {
 		}
 		return v.backAndQuestion()
 	})
+}
+
+// judgeBudget checks the pauses of the latest checkpoint. Resuming takes time of its own, much on a busy machine.
+func (a *act) judgeBudget(budget time.Duration) error {
+	taken := a.turn.Taken[len(a.turn.Taken)-1]
+	for name, pause := range taken.Pauses {
+		if pause > budget+a.lease() {
+			return model.LongPause.Found("%s has paused guest %s for %s, with a budget of %s", taken.ID, name, pause, budget)
+		}
+	}
+	return nil
 }
 
 // oddMachine saves and restores guests with devices and a topology that the original lacks.

@@ -79,6 +79,7 @@ type turn struct {
 	mayFall  bool     // guests may have ended
 	injected bool     // faults may be active
 	cordoned []string // nodes
+	lost     []string // nodes whose leases have expired
 	awaited  []string // kinds of events that must come
 	seen     []string // kinds of events that have come
 }
