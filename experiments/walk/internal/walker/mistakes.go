@@ -69,7 +69,7 @@ func (a *act) startWrong(keys string) error {
 
 // isFinal reports whether a status names a cause, and none that says to try again later.
 func isFinal(r *refusal) bool {
-	return r.status > 1 && !exits(statusBusy, statusDeadline, statusUnknown)(r)
+	return r.status > 1 && !exits(statusDeadline, statusUnknown)(r) && !r.says(statusBusy, "in progress")
 }
 
 // mustRefuse runs a command that must fail with a status that tells why.
