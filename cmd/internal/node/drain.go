@@ -25,7 +25,8 @@ room. Otherwise they are waiting, and restart by themselves when there is. Jobs
 are requeued, and adopted guests are left to their owner. If the repository may
 be too slow, a cluster goes to the tier of a node that stays, and is reported as
 not durable until that has drained. A warning comes early if neither seems to be
-fast enough. A cluster that is not saved in time keeps running.`
+fast enough. An automatic checkpoint in progress ends first if it may save more
+than a new one. A cluster that is not saved in time keeps running.`
 
 func newDrainCommand(o *operator) *cobra.Command {
 	var d drain
