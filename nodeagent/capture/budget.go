@@ -2,6 +2,7 @@ package capture
 
 import (
 	"errors"
+	"math"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -10,7 +11,8 @@ import (
 // ErrOverBudget means that a copy does not fit into the Budget.
 var ErrOverBudget = errors.New("memory budget of captures is used up")
 
-// Budget bounds the memory that all captures of a node take together, in bytes.
+// Budget bounds the memory that all captures of a node take together, in bytes. Only the first slab of a pool may
+// exceed it.
 //
 // It keeps the slabs that are not in use, because the first write to a new page costs several times as much as
 // copying the page. Between rounds, the kernel may take their pages whenever it needs memory.
@@ -21,7 +23,7 @@ type Budget struct {
 	spiller *spiller // nil: nothing is spilled; see SpillTo
 
 	mu      sync.Mutex
-	free    int64      // guarded by mu
+	free    int64      // negative while it is overdrawn; guarded by mu
 	idle    int64      // number of slabs in the two stacks, which count as free; guarded by mu
 	warm    *slabStack // guarded by mu
 	offered *slabStack // to the kernel; guarded by mu
@@ -51,7 +53,7 @@ func (b *Budget) guessFloor() int64 {
 func (b *Budget) Free() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.free
+	return max(b.free, 0)
 }
 
 // take takes n bytes for memory that the caller maps.
@@ -72,6 +74,9 @@ func (b *Budget) give(n int64) {
 	defer b.mu.Unlock()
 	b.free += n
 }
+
+// noFloor lets takeSlab overdraw the budget.
+const noFloor = math.MinInt64 / 2
 
 // takeSlab returns slabBytes with any content if at least floor bytes are left afterwards, and otherwise nil.
 func (b *Budget) takeSlab(floor int64) (bytes []byte) {

@@ -46,15 +46,15 @@ func newPool(b *Budget, unit int64) *pool {
 	return &pool{budget: b, unit: unit, free: noSlot, wholes: map[*slab]bool{}}
 }
 
-// warm grows the pool to size bytes, but beyond its first slab only within the first half of the budget. Other guests
-// need the rest: QEMU may write to memory before it reports that its guest runs again, which is before any sweep.
+// warm grows the pool to size bytes, within the first half of the budget. It gets its first slab even if that exceeds
+// the budget: QEMU may write to memory before it reports that its guest runs again, which is before any sweep.
 //
 // Preconditions: no cut uses the pool yet.
 func (p *pool) warm(size int64) {
 	for int64(len(p.spare))*slabBytes < size {
 		floor := p.budget.size / 2
-		if len(p.spare) == 0 {
-			floor = 0
+		if len(p.spare) == 0 && p.budget.size >= slabBytes {
+			floor = noFloor
 		}
 		if !p.warmSlab(floor) {
 			return
