@@ -45,7 +45,7 @@ var (
 	// A guest or a cluster has ended, has been replaced or is held, which a command may meet at any point.
 	gone = either(silent, exits(statusInvalid, statusNotFound), both(exits(1), mentions("guest|QEMU")))
 	full = either(undone, exits(statusNoSpace), mentions("no space|is full|quota"))
-	bare = either(undone, mentions("is not there|no such file|read-only file system"))
+	bare = either(undone, mentions("is not there|no such file|read-only file system|has been moved, unmounted"))
 )
 
 // effects are what a disturbance may do besides failing commands.
