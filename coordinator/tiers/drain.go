@@ -145,6 +145,7 @@ func (t *Tiers) drainNext(
 		if done, err = t.store(ctx, c, progress); err == nil {
 			err = t.drained(ctx, cluster, k, t.Clock.Since(begun))
 		} else if ctx.Err() == nil {
+			err = t.unlessLeftBehind(ctx, cluster, k, err)
 			err = errors.Join(err, t.failed(ctx, cluster, k, err), t.Announce(ctx, cluster))
 		}
 		if err != nil {
@@ -155,6 +156,15 @@ func (t *Tiers) drainNext(
 		return history.Result{Text: "drained " + id, Checkpoint: id, Report: report}, nil
 	})
 	return done, err
+}
+
+// unlessLeftBehind returns the error of a drain, unless a restart has dropped its checkpoint meanwhile. The nodes may
+// then have freed the packs that it was reading, which is no damage.
+func (t *Tiers) unlessLeftBehind(ctx context.Context, cluster string, k tier.Checkpoint, cause error) error {
+	if c, err := t.Store.Outline(ctx, cluster); err == nil && c.Since > k.Epoch && c.Tier.Draining.Epoch != k.Epoch {
+		return fault.New(fault.Aborted, "a restart has left it behind")
+	}
+	return cause
 }
 
 // store has the parts stored in the repository, and commits their manifest there.
