@@ -46,6 +46,13 @@ func (j Jail) of(cluster string, guest *api.GuestSpec) qemu.Confinement {
 	return c
 }
 
+// release removes the cgroup of a guest that has ended while no agent was running.
+func (j Jail) release(cluster string, guest *api.GuestSpec) {
+	if dir := j.of(cluster, guest).Cgroup; dir != "" {
+		_ = unix.Rmdir(dir) // a reboot has removed it, or somebody has moved a process into it
+	}
+}
+
 // NewJail determines how QEMU can be confined on this host, and logs what is not possible. user and
 // cgroups are QEMUUser and Cgroup of nodeagent.Config, and may be empty.
 func NewJail(user, cgroups string, info probe.Info, log hclog.Logger) (Jail, error) {

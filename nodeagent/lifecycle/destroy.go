@@ -100,6 +100,7 @@ func (k *Keeper) destroyGuest(ctx context.Context, c *guest.Cluster, g *guest.Gu
 	defer cancel()
 	switch err := g.Attach(attaching); {
 	case errors.Is(err, vmm.ErrGone):
+		k.Jail.release(c.Name, g.Spec)
 	case err != nil:
 		return err
 	default:
