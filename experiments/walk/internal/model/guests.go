@@ -77,6 +77,9 @@ func (m *Model) sources(t Turn, r Restore) []Checkpoint {
 		return []Checkpoint{c}
 	}
 	unseen := Checkpoint{Cluster: r.Cluster, Cut: t.Span}
+	if slices.Contains(m.previous.Ticking, r.Cluster) { // it may have been in progress at the last rest
+		unseen.Cut.From = m.previous.From
+	}
 	if r.Source != "" {
 		return []Checkpoint{unseen}
 	}

@@ -22,6 +22,7 @@ type Model struct {
 	wiped    map[string]time.Time  // by node: when it last lost its tier
 	etcdLost time.Time
 	dropped  []string // as in Turn, of all turns
+	previous Turn
 }
 
 type member struct{ cluster, guest string }
@@ -42,6 +43,7 @@ func (m *Model) Judge(t Turn) error {
 	err := cmp.Or(m.judgeGuests(t), m.judgeDamage(t), m.judgeChoices(t), m.judgeDrains(t), m.judgeLosses(t),
 		judgeCopies(t), judgeStands(t), judgePauses(t))
 	m.listed, m.dropped = t.Listed, append(m.dropped, t.Dropped...)
+	m.previous = t
 	for _, r := range t.Restores {
 		m.begun[r.Cluster] = t.To
 		m.recovered[r.Cluster] = m.recovered[r.Cluster] || r.Choice == Recovery

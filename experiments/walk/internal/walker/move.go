@@ -104,10 +104,11 @@ func (w *walker) move(ctx context.Context, m plan.Move) error {
 	return nil
 }
 
-// idle returns the steps beside the first that have done nothing. A cancel has held a node even if it came too late.
+// idle returns the steps beside the first that have done nothing. A cancel or a failpoint that has missed the first step
+// may still have hit another.
 func idle(all []step, errs []error) (names []string) {
 	for i := 1; i < len(all); i++ {
-		if errors.Is(errs[i], errSkipped) && all[i].name != "cancel" && all[i].name != all[0].name {
+		if errors.Is(errs[i], errSkipped) && !slices.Contains([]string{"cancel", "failpoint", all[0].name}, all[i].name) {
 			names = append(names, all[i].name)
 		}
 	}
