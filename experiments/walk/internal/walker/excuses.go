@@ -83,8 +83,8 @@ var disturbances = []disturbance{
 	{"kill-watchdog", lingers, mentions("watchdog")},
 
 	{"cancel failpoint", 0, either(interrupted, mentions("failpoint"))},
-	{"cancel failpoint freeze cut-off kill-coordinator kill-agent upgrade", holds | lingers, silent},
-	{"kill-coordinator failpoint", 0, missing}, // it has forgotten an operation, or has done it before it could answer
+	{"cancel failpoint freeze cut-off kill-coordinator lose-leader kill-agent upgrade", holds | lingers, silent},
+	{"kill-coordinator lose-leader failpoint", 0, missing}, // it has forgotten an operation, or done it unanswered
 	{"kill-data-plane", holds | lingers, either(silent, mentions("data plane"))},
 	{"kill-node", holds | foils | lingers, either(gone, mentions("data plane|watchdog|filler"))},
 

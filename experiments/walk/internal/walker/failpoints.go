@@ -31,18 +31,34 @@ var (
 	plannedPoints = slices.Concat(roundPoints, restorePoints)
 )
 
-// failAtPoint makes a daemon fail or die at a point of the first step, or cancels that step there. It counts as
-// skipped unless the daemon is seen to reach the point.
-func (a *act) failAtPoint() error {
-	if len(a.first.points) == 0 {
+// failAtPoint makes a daemon fail or die at a point of the first step, or cancels that step there.
+func (a *act) failAtPoint() error { return a.strike(a.first.points, "error", "error", "kill", holding) }
+
+// loseLeader kills the coordinator between two of its decisions, so that its successor has to complete the first step.
+// By the clock, a kill would rarely hit these moments.
+func (a *act) loseLeader() error {
+	return a.strike(slices.DeleteFunc(slices.Clone(a.first.points), func(p failpoint.Point) bool { return !isLeaders(p) }), "kill")
+}
+
+func isLeaders(p failpoint.Point) bool { return strings.HasPrefix(string(p), "coordinator/") }
+
+// holding is the action that keeps a daemon at its point until the first step is cancelled.
+const holding = "hold"
+
+// strike arms one of the points with one of the actions. It counts as skipped unless the daemon is seen to reach it.
+func (a *act) strike(points []failpoint.Point, actions ...string) error {
+	if len(points) == 0 {
 		return errSkipped
 	}
-	point, h := plan.Pick(a.rand, a.first.points...), a.busyNode()
-	if strings.HasPrefix(string(point), "coordinator/") {
+	point, h := plan.Pick(a.rand, points...), a.busyNode()
+	if isLeaders(point) {
 		h = a.rig.Head
 	}
-	held := a.newHold(h)
-	armed := fmt.Sprintf("%s=%s@1", point, a.pick("error", "error", "kill", held.action()))
+	held, action := a.newHold(h), a.pick(actions...)
+	if action == holding {
+		action = held.action()
+	}
+	armed := fmt.Sprintf("%s=%s@1", point, action)
 	a.away(h, armed)
 	begun := time.Now()
 	if err := h.Arm(armed); err != nil {

@@ -15,7 +15,8 @@ import (
 
 func (a *act) checkpointFlags() string {
 	return a.pick("", "", "",
-		"--mode live", "--mode stop", "--audit", "--audit", "--full", "--cut barrier", "--label kept")
+		"--mode live", "--mode stop", "--audit", "--audit", "--full", "--cut barrier", "--label kept",
+		"--finish-by 1h")
 }
 
 func (a *act) checkpoint() error { return a.take(a.checkpointFlags()) }

@@ -117,6 +117,7 @@ var steps = []step{
 
 	{"cancel", plan.Rider, 24, staple | leads | onRound, nil, (*act).cancel},
 	{"failpoint", plan.Rider, 24, leads | onRound, nil, (*act).failAtPoint},
+	{"lose-leader", plan.Rider, 24, staple | leads | onLazy | onFinal, nil, (*act).loseLeader},
 	{"slow-storage", plan.Rider, 48, staple | leads | onFinal, nil, (*act).slowStorage},
 	{"spill-fails", plan.Rider, 12, leads | onRound, nil, (*act).failSpill},
 	{"deaf-guest", plan.Fault, 4, lasts | onRound, nil, (*act).deafGuest},
