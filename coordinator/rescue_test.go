@@ -84,21 +84,28 @@ func TestRescue_AbortsIfAnAgentIsTooOldToLetItsGuestsRunOn(t *testing.T) {
 	c.wantGoingOn()
 }
 
-func TestRescue_KeepsGuestsThatHaveTheLastCopyOfABaseImage(t *testing.T) {
-	l := newRig(t, "n1")
-	c := l.ready(0)
-	c.running("web", "a", "b")
-	l.agents["n1"].LoseBase("/srv/base.raw")
-	e, err := follow(c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n1", WithinMs: 60_000}))
-	if err != nil {
-		t.Fatal(err)
+func TestDrain_KeepsGuestsThatHaveTheLastCopyOfABaseImage(t *testing.T) {
+	drain := func(t *testing.T, within uint64) {
+		l := newRig(t, "n1")
+		c := l.ready(0)
+		c.running("web", "a", "b")
+		l.addAgent("n2")
+		c.awaitNodes()
+		l.agents["n1"].LoseBase("/srv/base.raw")
+		l.refuseAt(coordinatortest.Check, fault.Invalid, "base image is missing", "n2")
+		e, err := follow(c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n1", WithinMs: within}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := e.GetDrain().GetClusters()[0]
+		if got.GetCheckpointId() == "" || !strings.Contains(got.GetProblem(), "runs on") ||
+			!strings.Contains(strings.Join(got.GetWarnings(), ""), "/srv/base.raw") {
+			t.Errorf("%v; want a checkpoint, a problem, and a warning that names the file", got)
+		}
+		c.wantGoingOn()
 	}
-	got := e.GetDrain().GetClusters()[0]
-	if got.GetCheckpointId() == "" || !strings.Contains(got.GetProblem(), "runs on") ||
-		!strings.Contains(strings.Join(got.GetWarnings(), ""), "/srv/base.raw") {
-		t.Errorf("%v; want a checkpoint, a problem, and a warning that names the file", got)
-	}
-	c.wantGoingOn()
+	t.Run("at leisure", func(t *testing.T) { drain(t, 0) })
+	t.Run("with a deadline", func(t *testing.T) { drain(t, 60_000) })
 }
 
 func TestRescue_LetsItsCheckpointGoOnWhenTheTimeIsOver(t *testing.T) {

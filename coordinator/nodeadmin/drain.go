@@ -171,7 +171,17 @@ func (a Admin) move(ctx context.Context, cluster, node string, p operation.Progr
 	if now, unread := a.Store.Cluster(ctx, cluster); err != nil && unread == nil && now.Since == c.Since && a.finished(now) {
 		return &api.DrainedCluster{Name: cluster, Left: poweredOff}
 	}
+	if err == nil && !taken.GetStopped() {
+		return runsOn(cluster, taken)
+	}
 	return drained(cluster, taken, err)
+}
+
+// runsOn returns the entry of a cluster that was saved, but could not be stopped without a loss.
+func runsOn(cluster string, taken *api.Checkpoint) *api.DrainedCluster {
+	entry := drained(cluster, taken, nil)
+	entry.NotFinal, entry.Problem = "", "it was saved, but runs on, because "+taken.GetNotFinal()
+	return entry
 }
 
 // Why a drain has nothing to save.

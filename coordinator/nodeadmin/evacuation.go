@@ -186,8 +186,7 @@ func (e evacuation) park(ctx context.Context, before store.Cluster) *api.Drained
 	}
 	entry := drained(name, taken, nil)
 	if err == nil && taken != nil && !taken.GetStopped() {
-		entry.NotFinal, entry.Problem = "", "it was saved, but runs on, because "+taken.GetNotFinal()
-		return entry
+		return runsOn(name, taken)
 	}
 	entry.Warnings = slices.DeleteFunc(entry.Warnings, func(w string) bool { return w == life.WaitNotice(e.node) })
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"fermata/coordinator/incarnate"
 	"fermata/coordinator/internal/claim"
 	"fermata/coordinator/internal/life"
-	"fermata/coordinator/rounds"
+	"fermata/coordinator/record"
 	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -47,7 +47,12 @@ type order struct {
 // run again and are not stopped, but the checkpoint goes on.
 type Watch func() (letRun bool, err error)
 
-var errTimeOver = errors.New("its time is over")
+var (
+	errTimeOver = errors.New("its time is over")
+	errLastCopy = errors.New("its guests may have the last copy of a base image; put that file back first")
+)
+
+func lacksBase(g *api.GuestReport) bool { return g.GetRestartNeeds() != "" }
 
 // until returns a Watch that ends the checkpoint at a deadline, unless that is zero.
 func until(deadline time.Time) Watch {
@@ -79,7 +84,12 @@ func (r *Runner) saveAndStop(ctx context.Context, o order) (taken *api.Checkpoin
 	}
 	restart, result, err := f.move(claimed, taken)
 	if end(); err != nil {
-		return nil, restart != nil && restart.up.Phase() != incarnate.Planning, err
+		touched = restart != nil && restart.up.Phase() != incarnate.Planning
+		if !touched && slices.ContainsFunc(taken.GetGuests(), lacksBase) { // its warning says how to get the file
+			taken.NotFinal = errLastCopy.Error()
+			return taken, false, nil
+		}
+		return nil, touched, err
 	}
 	if _, err = restart.arrive(ctx, result); err != nil {
 		return nil, true, err
@@ -99,8 +109,8 @@ func (f *final) stop(ctx context.Context, taken *api.Checkpoint) error {
 	switch {
 	case f.late != nil:
 		goOn = errors.New("its time was over before it was stored")
-	case f.order.then == thenWait && rounds.Lack(taken.GetGuests()) != nil: // there may still be time to copy it
-		goOn = rounds.Lack(taken.GetGuests())
+	case slices.ContainsFunc(taken.GetGuests(), lacksBase): // there may still be time to copy it
+		goOn = errLastCopy
 	case f.order.then == thenWait:
 		taken.Warnings = append(taken.Warnings, life.WaitNotice(f.order.node))
 		o.waits = store.Waiting{Checkpoint: taken.GetEpoch(), Node: f.order.node}
@@ -139,6 +149,7 @@ func (f *final) move(ctx context.Context, taken *api.Checkpoint) (o *restart, re
 	})
 	if err == nil {
 		f.ended(taken)
+		taken.Warnings = slices.DeleteFunc(taken.Warnings, record.IsLack) // the new nodes have found the files
 	}
 	return o, result, err
 }
@@ -157,7 +168,8 @@ func (r *Runner) thenStop(ctx context.Context, req *api.CheckpointRequest, p Pro
 }
 
 // Relocate takes a final checkpoint of a cluster, and places its guests anew. The old ones stay paused until the nodes
-// have verified the restart, and otherwise go on. It returns the checkpoint of the restart.
+// have verified the restart, and otherwise go on. It returns the checkpoint of the restart, or one that is not
+// Stopped if a restart lacks a base image.
 func (r *Runner) Relocate(ctx context.Context, cluster string, p Progress) (*api.Checkpoint, error) {
 	req := &api.CheckpointRequest{Cluster: cluster, ThenStop: true}
 	for ladder := (life.Ladder{}); ; {

@@ -29,7 +29,8 @@ func (w watched) run(ctx context.Context) (*api.Event, error) {
 func (c *checkpoint) watch(usual time.Duration) (end func()) {
 	meter := pace.New(time.Now())
 	c.progress = func(e *api.Event) { meter.Note(e, time.Now()) }
-	return c.flights.Add(c.cluster.Name, pace.Entry{Meter: meter, Usual: usual, Transient: c.req.GetTransient()})
+	transient := c.req.GetTransient()
+	return c.flights.Add(c.cluster.Name, pace.Entry{Meter: meter, Usual: usual, Transient: transient, Paced: !transient})
 }
 
 // InBackground returns the checkpoint of a cluster that would give way to an operator's command, if there is one.

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
@@ -107,7 +108,7 @@ func warnings(guests []*api.GuestReport, timeoutUS uint64) (all []string) {
 	var lacking, failed, late []string
 	for _, g := range slices.SortedStableFunc(slices.Values(guests), func(a, b *api.GuestReport) int { return cmp.Compare(interruptionUS(b), interruptionUS(a)) }) {
 		if needs := text.Shown(g.GetRestartNeeds()); needs != "" {
-			lacking = append(lacking, fmt.Sprintf("guest %s cannot be restarted without %s", g.GetName(), needs))
+			lacking = append(lacking, "guest "+g.GetName()+lackWords+needs)
 		}
 		if g.GetHookProblem() != "" {
 			failed = append(failed, fmt.Sprintf("guest %s: %s", g.GetName(), text.Shown(g.GetHookProblem())))
@@ -133,3 +134,8 @@ func interruptionUS(g *api.GuestReport) uint64 {
 func ID(cluster string, epoch uint64) string {
 	return round.ID{Cluster: cluster, Epoch: round.Epoch(epoch)}.String()
 }
+
+const lackWords = " cannot be restarted without "
+
+// IsLack reports whether a warning of a checkpoint says that a base image is missing.
+func IsLack(warning string) bool { return strings.Contains(warning, lackWords) }

@@ -291,9 +291,6 @@ func (d *Driver) Tell(ctx context.Context, job Job, outcome round.Outcome) {
 func (d *Driver) drive(ctx, asked context.Context, lead *round.Lead, job Job) error {
 	run := d.newRun(lead, job)
 	run.loop(ctx, asked)
-	if job.Stay != nil {
-		job.Stay.lack = lackOf(run.imagesInOrder())
-	}
 	if run.result.Outcome == round.Committed {
 		return nil
 	}

@@ -1,7 +1,6 @@
 package rounds
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,8 +30,7 @@ const (
 //
 // Concurrency: one goroutine at a time, but others may call Resume.
 type Stay struct {
-	d    *Driver
-	lack error // what a restart from the round's checkpoint would lack
+	d *Driver
 
 	mu       sync.Mutex // held by begin, end and Resume; Paused and Ended only read what begin has set
 	round    *api.Round // nil before the first round
@@ -166,29 +164,8 @@ func (s *Stay) all(ctx context.Context, resume bool, good func(*api.StayRoundRep
 	return nil
 }
 
-// Lack returns an error if a restart of these guests would lack a file.
-func Lack(guests []*api.GuestReport) error {
-	for _, g := range guests {
-		if g.GetRestartNeeds() != "" {
-			return fmt.Errorf("guest %s may have the last copy of a base image", g.GetName())
-		}
-	}
-	return nil
-}
-
-func lackOf(images []*api.NodeImage) (err error) {
-	for _, image := range images {
-		err = cmp.Or(err, Lack(image.GetReports()))
-	}
-	return err
-}
-
-// Paused returns nil if nothing is lost by ending the guests: all nodes confirm that none has run since the cut, and
-// have found their base images.
+// Paused returns nil if all nodes confirm that no guest has run since the cut.
 func (s *Stay) Paused(ctx context.Context) error {
-	if s.lack != nil {
-		return s.lack
-	}
 	return s.all(ctx, false, (*api.StayRoundReply).GetPaused)
 }
 

@@ -151,14 +151,15 @@ func (d drain) together(ctx context.Context, names []string, deadline time.Time)
 
 // problemOf returns the error for a report in which work still depends on the node. report may be nil.
 func problemOf(report *api.DrainReport) error {
+	const hint = "remove that cause, and drain the node again"
 	for _, c := range report.GetClusters() {
 		if c.GetProblem() != "" {
-			return fault.New(fault.Busy, "cluster %s was not moved: %s", c.GetName(), c.GetProblem())
+			return fault.WithHint(fault.New(fault.Busy, "cluster %s was not moved: %s", c.GetName(), c.GetProblem()), hint)
 		}
 	}
 	for _, c := range report.GetParts() {
 		if c.GetProblem() != "" && report.GetWithinMs() > 0 { // without a deadline, the node can stay until they drain
-			return fault.New(fault.Busy, "cluster %s: %s", c.GetName(), c.GetProblem())
+			return fault.WithHint(fault.New(fault.Busy, "cluster %s: %s", c.GetName(), c.GetProblem()), hint)
 		}
 	}
 	return nil

@@ -88,6 +88,7 @@ type Flight struct {
 	Work    time.Duration // the same by its speed alone; 0 if that is unknown, as when it stands still
 
 	Transient bool
+	Paced     bool // it leaves processors to the guests, which a final one does not
 }
 
 // withMargin allows for the error of an estimate.
@@ -112,6 +113,9 @@ func (o Outlook) need() time.Duration {
 // follow each other at once would keep a rescue waiting.
 const hardlyBegun = 500 * time.Millisecond
 
+// haste is how many times faster than a paced checkpoint a final one is hoped to be.
+const haste = 3
+
 // Spares reports whether a checkpoint in the background is allowed to go on, instead of being aborted for a new one. A
 // rescue never gives up something that would have saved more than it can.
 func (o Outlook) Spares(f Flight) bool {
@@ -120,7 +124,7 @@ func (o Outlook) Spares(f Flight) bool {
 		return false
 	case f.Transient && !o.Tiers: // its copies leave with the nodes
 		return false
-	case f.Work > withMargin(o.Left): // a final one may still fit, because it leaves no processors to the guests
+	case f.Paced && f.Work > withMargin(o.Left) && f.Elapsed+f.Work < haste*o.Left: // only a final one may be in time
 		return false
 	}
 	return !o.isKeptLateBy(f)

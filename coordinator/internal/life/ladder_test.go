@@ -60,7 +60,7 @@ func TestSpares_LosesNoCheckpointForOneThatIsTooLate(t *testing.T) {
 		for elapsed := sec; elapsed < takes; elapsed += sec {
 			for left := sec; left <= 100*sec; left += sec {
 				for _, estimate := range []time.Duration{sec, takes, 2 * takes} {
-					f := Flight{Elapsed: elapsed, Rest: takes - elapsed, Work: takes - elapsed}
+					f := Flight{Elapsed: elapsed, Rest: takes - elapsed, Work: takes - elapsed, Paced: true}
 					spared := Outlook{Left: left, Stable: estimate}.Spares(f)
 					if !spared && takes > left && f.Rest <= left {
 						t.Fatalf("%+v is aborted for a checkpoint of %s, with %s left", f, takes, left)
@@ -82,13 +82,18 @@ func TestSpares_LosesNoCheckpointForOneThatIsTooLate(t *testing.T) {
 
 func TestSpares_OnlyWhatMaySaveTheWork(t *testing.T) {
 	alone, tiers := Outlook{Left: 60 * sec, Stable: 100 * sec}, Outlook{Left: 60 * sec, Stable: 100 * sec, Tiers: true}
+	advancing := func(elapsed, rest time.Duration, paced bool) Flight {
+		return Flight{Elapsed: elapsed, Rest: rest, Work: rest, Paced: paced}
+	}
 	for name, c := range map[string]struct {
 		Outlook
 		Flight
 		want bool
 	}{
-		"it advances, but too slowly":         {alone, Flight{Elapsed: 10 * sec, Rest: 90 * sec, Work: 90 * sec}, false},
-		"it may be just in time":              {alone, Flight{Elapsed: 10 * sec, Rest: 65 * sec, Work: 65 * sec}, true},
+		"it is paced, and too slow":           {alone, advancing(10*sec, 90*sec, true), false},
+		"it is too slow at full speed":        {alone, advancing(10*sec, 90*sec, false), true},
+		"any other would be too slow as well": {alone, advancing(200*sec, 90*sec, true), true},
+		"it may be just in time":              {alone, advancing(10*sec, 65*sec, true), true},
 		"it stands still near its end":        {alone, Flight{Elapsed: 100 * sec, Rest: 90 * sec}, true},
 		"it goes to tiers that stay":          {tiers, Flight{Elapsed: sec, Rest: sec, Transient: true}, true},
 		"it goes to tiers that leave as well": {alone, Flight{Elapsed: sec, Rest: sec, Transient: true}, false},

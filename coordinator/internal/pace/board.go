@@ -20,6 +20,7 @@ type Entry struct {
 	*Meter
 	Usual     time.Duration // that earlier ones took
 	Transient bool
+	Paced     bool
 }
 
 // Add lists a checkpoint until remove is called.
@@ -46,6 +47,6 @@ func (b *Board) Of(cluster string) (life.Flight, *Meter) {
 		return life.Flight{}, nil
 	}
 	f := e.Flight(e.Usual, time.Now())
-	f.Transient = e.Transient
+	f.Transient, f.Paced = e.Transient, e.Paced
 	return f, e.Meter
 }
