@@ -61,6 +61,9 @@ func (m *Images) Locate(ctx context.Context, h Holder) (Located, error) {
 			if !hangs {
 				where, err = m.locate(ctx, h, was, layer)
 			}
+			if !hangs && where.path == "" && m.isAt(ctx, d.Path, was) { // it has come back from where a restart found it
+				where.path = d.Path
+			}
 			if ctx.Err() != nil {
 				err = context.Cause(ctx)
 			}
@@ -125,6 +128,17 @@ func (m *Images) locate(ctx context.Context, h Holder, was *api.BaseFile, used *
 	}
 	w.path, _ = m.find(ctx, fileOf(was), hint) // the error of Below says more
 	return w, nil
+}
+
+// isAt reports whether the file at a path has the content of was.
+func (m *Images) isAt(ctx context.Context, path string, was *api.BaseFile) bool {
+	file, err := m.files.open(ctx, path)
+	if err != nil {
+		return false
+	}
+	defer m.files.close(file)
+	_, err = m.compare(ctx, file, was)
+	return err == nil
 }
 
 // differs reports whether an error of compare is evidence of another content.

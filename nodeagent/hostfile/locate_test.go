@@ -100,6 +100,18 @@ func TestLocate(t *testing.T) {
 	}
 }
 
+func TestLocate_LooksAtThePathOfTheSpecification(t *testing.T) {
+	h := newHolding(t, true)
+	h.images = imagesOn(t, Rules{Allowed: []string{"/"}}) // which is not searched
+	h.Spec.Disks[0].Path = filled(t, h.outside+"/far/away/base", 1).Path
+	if err := os.Remove(h.base.Path); err != nil {
+		t.Fatal(err)
+	}
+	if l, err := h.images.Locate(t.Context(), h.Holder); err != nil || l.Lack != nil {
+		t.Errorf("%+v, %v; want the file to be found", l, err)
+	}
+}
+
 // wantNeed follows the advice about a file that is lacking.
 func (h holding) wantNeed(t *testing.T, l Located) {
 	if l.Lack == nil || len(l.Needs) != 1 || !strings.Contains(l.Needs[0], h.base.Path) {
