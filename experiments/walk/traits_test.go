@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"fermata/experiments/walk/internal/guest"
 	"fermata/experiments/walk/internal/plan"
 	"fermata/experiments/walk/internal/walker"
 )
@@ -53,5 +54,22 @@ func TestLong_WalkRareSteps(t *testing.T) {
 		if out.Tally.Outcomes[m.Step][walker.Succeeded] == 0 {
 			t.Errorf("%s has not succeeded: %v", m.Step, out.Tally.Outcomes[m.Step])
 		}
+	}
+}
+
+// TestLong_WalkTinyCapture gives three busy guests of one node less memory for copies than one of them needs, so that
+// QEMU's own writes meet a budget that is used up. It takes about 1 minute.
+func TestLong_WalkTinyCapture(t *testing.T) {
+	cfg := prepared(t).Config
+	cfg.Settings = plan.Settings{
+		Nodes: []plan.Memory{plan.Shared}, CaptureMiB: 2, Compression: "s2", Guests: 3, GuestMiB: 16,
+		Disks: []plan.Disk{plan.Empty}, Shape: guest.Shape{Busy: true, MTU: 9000},
+	}
+	for seed := range uint64(10) {
+		cfg.Script = append(cfg.Script, plan.Move{Step: "checkpoint", Seed: seed})
+	}
+	cfg.Script = append(cfg.Script, plan.Move{Step: "rollback"})
+	if out, err := walkSeed(t.Context(), cfg, t.Output()); err != nil || out.Finding != nil {
+		t.Fatalf("found %v, %v", out.Finding, err)
 	}
 }

@@ -11,8 +11,7 @@ import (
 // ErrOverBudget means that a copy does not fit into the Budget.
 var ErrOverBudget = errors.New("memory budget of captures is used up")
 
-// Budget bounds the memory that all captures of a node take together, in bytes. Only the first slab of a pool may
-// exceed it.
+// Budget bounds the memory that all captures of a node take together, in bytes. Only Snapshot.Overdraw exceeds it.
 //
 // It keeps the slabs that are not in use, because the first write to a new page costs several times as much as
 // copying the page. Between rounds, the kernel may take their pages whenever it needs memory.

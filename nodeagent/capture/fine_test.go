@@ -78,7 +78,7 @@ func TestFine_MissesNoWrite(t *testing.T) {
 func TestFine_ReleaseFreesAWriterOfAPageThatIsNotRead(t *testing.T) {
 	m := fineMemory(t, false)
 	m.fill(0, 1, 2)
-	m.budget = NewBudget(0)
+	m.budget.take(m.budget.Free())
 	check(t, m.Arm(t.Context(), false))
 	c, err := m.Snapshot(longPatience, nil)
 	check(t, err)

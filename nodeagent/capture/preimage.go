@@ -2,6 +2,7 @@ package capture
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 
@@ -34,6 +35,8 @@ type pool struct {
 	used   int64          // bytes in use; guarded by mu
 	peak   int64          // largest value of used so far; guarded by mu
 	shut   bool           // the pool is closed; guarded by mu
+
+	overdraws atomic.Bool // see Snapshot.Overdraw
 }
 
 // slot is the list entry of a pre-image.
@@ -46,15 +49,15 @@ func newPool(b *Budget, unit int64) *pool {
 	return &pool{budget: b, unit: unit, free: noSlot, wholes: map[*slab]bool{}}
 }
 
-// warm grows the pool to size bytes, within the first half of the budget. It gets its first slab even if that exceeds
-// the budget: QEMU may write to memory before it reports that its guest runs again, which is before any sweep.
+// warm grows the pool to size bytes, but beyond its first slab only within the first half of the budget. Other guests
+// need the rest: QEMU may write to memory before it reports that its guest runs again, which is before any sweep.
 //
 // Preconditions: no cut uses the pool yet.
 func (p *pool) warm(size int64) {
 	for int64(len(p.spare))*slabBytes < size {
 		floor := p.budget.size / 2
-		if len(p.spare) == 0 && p.budget.size >= slabBytes {
-			floor = noFloor
+		if len(p.spare) == 0 {
+			floor = 0
 		}
 		if !p.warmSlab(floor) {
 			return
@@ -87,6 +90,8 @@ func (p *pool) pop(floor int64) []byte {
 	switch {
 	case p.shut:
 		return nil
+	case last < 0 && p.overdraws.Load():
+		return p.budget.takeSlab(noFloor)
 	case last < 0:
 		return p.budget.takeSlab(floor)
 	}

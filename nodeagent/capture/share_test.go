@@ -5,7 +5,7 @@ import "testing"
 // A QEMU whose first write finds no room does not answer "cont", and no sweep begins before that answer.
 func TestPool_WarmLeavesRoomForOtherGuests(t *testing.T) {
 	budget := NewBudget(2 * warmBytes)
-	for guest := range 2*warmBytes/slabBytes + 1 { // more than the budget has slabs
+	for guest := range 8 {
 		p := newPool(budget, pageBytes)
 		defer p.close()
 		p.warm(warmBytes)

@@ -38,6 +38,8 @@ type Instant interface {
 	Open(ctx context.Context) ([]Object, error)
 	// Urgent reports whether a write of the guest is waiting until an object is read.
 	Urgent() bool
+	// Overdraw keeps writes of the guest from waiting for a reader until end is called, even if that exceeds the Budget.
+	Overdraw() (end func())
 	// Whole returns nil if everything that was read belongs to the instant, so that no write of the
 	// guest has gone unnoticed. It must be called after all objects have been read.
 	Whole(ctx context.Context) error
@@ -92,6 +94,9 @@ func (Nothing) Open(context.Context) ([]Object, error) { return nil, nil }
 
 // Urgent implements Instant.
 func (Nothing) Urgent() bool { return false }
+
+// Overdraw implements Instant.
+func (Nothing) Overdraw() (end func()) { return func() {} }
 
 // Whole implements Instant.
 func (Nothing) Whole(context.Context) error { return nil }

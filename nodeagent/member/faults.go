@@ -59,5 +59,9 @@ func (s *session) endPause(ctx context.Context, g *guestCut) error {
 			return nil
 		}
 	}
+	// QEMU writes to memory before it confirms that its guest runs, and no sweep begins before that.
+	for _, v := range g.volumes {
+		defer v.instant.Overdraw()()
+	}
 	return s.node.Host.Continue(ctx, g.Guest)
 }

@@ -1,0 +1,20 @@
+package capture
+
+import (
+	"errors"
+	"slices"
+)
+
+// Overdraw implements Instant. It also releases the writers that wait already.
+func (c *Snapshot) Overdraw() (end func()) {
+	c.pool.overdraws.Store(true)
+	c.mu.Lock()
+	waits := slices.Clone(c.waits)
+	c.mu.Unlock()
+	for _, w := range waits {
+		if err := c.admit(w.chunkRef); err != nil && !errors.Is(err, ErrOverBudget) {
+			c.tracker.fail(err)
+		}
+	}
+	return func() { c.pool.overdraws.Store(false) }
+}
