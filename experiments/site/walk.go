@@ -6,6 +6,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
+
+	"golang.org/x/crypto/ssh"
 )
 
 // walkSteps replace the usual steps with -walk. The walk brings its own installation.
@@ -36,6 +39,7 @@ func (s *site) takeWalk(ctx context.Context) error {
 	}
 	defer session.Close()
 	defer context.AfterFunc(ctx, func() { _ = login.Close() })()
+	go keepAwake(session)
 	out, err := session.StdoutPipe()
 	if err != nil {
 		return err
@@ -53,4 +57,14 @@ func (s *site) takeWalk(ctx context.Context) error {
 	s.show("the walk of seed %d with %s passes %d steps under KVM on Linux %s",
 		s.seed, cmp.Or(s.with, "its own settings"), s.walk, s.head.version)
 	return nil
+}
+
+// keepAwake sends the machine a packet every second, until the session ends. With emulated SVM, it can lose the
+// interrupt of its timer, and then sleeps until another one comes.
+func keepAwake(session *ssh.Session) {
+	for range time.Tick(time.Second) {
+		if _, err := session.SendRequest("keepalive@openssh.com", true, nil); err != nil {
+			return
+		}
+	}
 }
