@@ -89,8 +89,10 @@ static int has_room(const struct card *c) { return (u16)(c->out.offered.index - 
 void frames_send(void) {
 	u32 burst = shape.busy || lasting & FLOOD ? 8 : 3;
 	for (struct card *c = cards; c < cards + shape.cards; c++) {
-		if (has_room(c)) send_packet(c);
-		for (u32 n = 0; n < burst && has_room(c); n++) send(c);
+		for (u32 n = 0; n <= burst && has_room(c); n++) { /* a cut mostly falls between bursts, so their ends are checked */
+			if (n == 1) send_packet(c);
+			else send(c);
+		}
 		virtio_notify(&c->out);
 	}
 }
