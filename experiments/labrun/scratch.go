@@ -37,7 +37,8 @@ func Build(ctx context.Context, path string, tags ...string) error {
 
 // BuildWith does the same as Build, with these flags of "go build".
 func BuildWith(ctx context.Context, path string, flags ...string) error {
-	line := slices.Concat([]string{"run", "-trimpath", "-ldflags=-s -w"}, flags, []string{"-exec", "cp", "fermata/cmd/fermata", path})
+	line := slices.Concat([]string{"run"}, flags, // -C must come first
+		[]string{"-trimpath", "-ldflags=-s -w", "-exec", "cp", "fermata/cmd/fermata", path})
 	cmd := exec.CommandContext(ctx, "go", line...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build fermata: %w\n%s", err, out)
