@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -28,7 +30,10 @@ mke2fs -q -t ext4 -d "$1/media" "$1/media.raw" 512M
 rm -r "$1/media"`
 
 const walkCommand = "cd /media/site; ./walk -v -fermata fermata -guest guest -accel kvm -slow 4 " +
-	"-seed %d -steps %d -with=%s 2>&1"
+	"-seed %d -steps %d -with=%s -without=%s 2>&1"
+
+// crowding are the steps that add guests. Busy ones would then leave the machine's one processor no time for a step.
+const crowding = "branch,campaign-run,campaign-explore,campaign-crashes"
 
 // takeWalk passes the walk's output on as it comes, because it takes long.
 func (s *site) takeWalk(ctx context.Context) error {
@@ -44,7 +49,11 @@ func (s *site) takeWalk(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := session.Start(fmt.Sprintf(walkCommand, s.seed, s.walk, s.with)); err != nil {
+	without := ""
+	if slices.Contains(strings.Split(s.with, ","), "busy") {
+		without = crowding
+	}
+	if err := session.Start(fmt.Sprintf(walkCommand, s.seed, s.walk, s.with, without)); err != nil {
 		return err
 	}
 	lines := bufio.NewScanner(out)
