@@ -167,7 +167,8 @@ func TestDrain_TriesAnOrdinaryCheckpointAfterTheBarrier(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := e.GetDrain().GetClusters()[0]
-	if got.GetProblem() != "" || !strings.Contains(got.GetNotFinal(), "time limit") || len(l.agents["n2"].Running("web")) != 2 {
+	moved := len(l.agents["n2"].Running("web")) == 2
+	if got.GetProblem() != "" || !strings.Contains(got.GetNotFinal(), "time limit") || !moved {
 		t.Errorf("%v, guests %v; want both on n2, from a checkpoint that is not final", got, l.guests("web"))
 	}
 }

@@ -168,7 +168,8 @@ func (a Admin) move(ctx context.Context, cluster, node string, p operation.Progr
 	if err == nil {
 		taken, err = a.Operations.Relocate(ctx, cluster, p)
 	}
-	if now, unread := a.Store.Cluster(ctx, cluster); err != nil && unread == nil && now.Since == c.Since && a.finished(now) {
+	now, unread := a.Store.Cluster(ctx, cluster)
+	if err != nil && unread == nil && now.Since == c.Since && a.finished(now) {
 		return &api.DrainedCluster{Name: cluster, Left: poweredOff}
 	}
 	if err == nil && !taken.GetStopped() {

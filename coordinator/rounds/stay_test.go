@@ -19,8 +19,10 @@ func TestRenew_EndsWhenGuestsMustHaveRun(t *testing.T) {
 		lasts time.Duration // of the trouble
 		want  time.Duration // from its beginning until renew returns
 	}{
-		"a guest has run":    {reply: &api.StayRoundReply{Resumed: true}, lasts: end, want: stayRenewal},
-		"the agent is dead":  {err: fault.New(fault.Unavailable, "refused"), lasts: end, want: nodeconn.ReachBudget + stayRenewal},
+		"a guest has run": {reply: &api.StayRoundReply{Resumed: true}, lasts: end, want: stayRenewal},
+		"the agent is dead": {
+			err: fault.New(fault.Unavailable, "refused"), lasts: end, want: nodeconn.ReachBudget + stayRenewal,
+		},
 		"the agent hangs":    {err: fault.New(fault.Unknown, "no answer"), lasts: end, want: stayLease + stayRenewal},
 		"it is briefly away": {err: fault.New(fault.Unavailable, "refused"), lasts: 5 * time.Second, want: end - trouble},
 		"it ends its guests": {reply: &api.StayRoundReply{}, lasts: end, want: end - trouble},

@@ -7,7 +7,8 @@ import (
 	"fermata/protocol/failpoint"
 )
 
-// SmallEnv is the variable that selects the small thresholds, if it is not empty. Only a build with failpoints reads it.
+// SmallEnv is the variable that selects the small thresholds, if it is not empty. Only a build with failpoints reads
+// it.
 const SmallEnv = "FERMATA_SMALL_THRESHOLDS"
 
 // Choose returns usual, or small if SmallEnv asks for that. Either must give correct results.
