@@ -7,6 +7,7 @@ import (
 
 	"fermata/experiments/internal/cephfs"
 	"fermata/experiments/walk/internal/plan"
+	"fermata/experiments/walk/internal/tally"
 	"fermata/experiments/walk/internal/walker"
 	"fermata/protocol/mustrun"
 )
@@ -25,7 +26,7 @@ func onCeph(t *testing.T) walker.Config {
 }
 
 // drill runs a drill on a new installation. After a failure, the logs outlast the test.
-func drill(t *testing.T, cfg walker.Config, d walker.Drill) walker.Tally {
+func drill(t *testing.T, cfg walker.Config, d walker.Drill) tally.Tally {
 	dir, err := os.MkdirTemp("", "walk-ceph-")
 	if err != nil {
 		t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/plan"
 	"fermata/experiments/walk/internal/rig"
-	"fermata/experiments/walk/internal/walker"
+	"fermata/experiments/walk/internal/tally"
 	"fermata/protocol/mustrun"
 )
 
@@ -84,7 +84,7 @@ func TestLong_Walk_Container(t *testing.T) {
 		t.Fatalf("found %v, %v", out.Finding, err)
 	}
 	for _, m := range cfg.Script {
-		if out.Tally.Outcomes[m.Step][walker.Succeeded] != 1 {
+		if out.Tally.Outcomes[m.Step][tally.Succeeded] != 1 {
 			t.Errorf("%s has not succeeded: %v", m.Step, out.Tally.Outcomes[m.Step])
 		}
 	}
@@ -171,10 +171,10 @@ func TestParse(t *testing.T) {
 }
 
 func TestReport_ShowsPairsAndFailures(t *testing.T) {
-	r := report{Tally: walker.NewTally(), Failures: []failure{{Finding: model.Finding{Kind: model.Leak}, Repeat: "again"}}}
-	r.Add(walker.Tally{
-		Pairs:    walker.Table[string]{"checkpoint": {"checkpoint": 2, "transient": 1}},
-		Overlaps: walker.Table[string]{"checkpoint": {"transient": 1, "drain": 1}},
+	r := report{Tally: tally.New(), Failures: []failure{{Finding: model.Finding{Kind: model.Leak}, Repeat: "again"}}}
+	r.Add(tally.Tally{
+		Pairs:    tally.Table[string]{"checkpoint": {"checkpoint": 2, "transient": 1}},
+		Overlaps: tally.Table[string]{"checkpoint": {"transient": 1, "drain": 1}},
 	})
 	var out strings.Builder
 	r.print(&out)

@@ -9,12 +9,13 @@ import (
 
 	"fermata/experiments/walk/internal/cover"
 	"fermata/experiments/walk/internal/model"
+	"fermata/experiments/walk/internal/tally"
 	"fermata/experiments/walk/internal/walker"
 )
 
 // report is the result of all seeds.
 type report struct {
-	walker.Tally
+	tally.Tally
 	Seeds    int       `json:"seeds"`
 	Seconds  float64   `json:"duration_s"`
 	Failures []failure `json:"failures"`
@@ -22,7 +23,7 @@ type report struct {
 	Coverage *cover.Report `json:"coverage,omitempty"`
 }
 
-func newReport() report { return report{Tally: walker.NewTally(), Failures: []failure{}} }
+func newReport() report { return report{Tally: tally.New(), Failures: []failure{}} }
 
 // failure is the finding that has ended a seed.
 type failure struct {
@@ -71,7 +72,7 @@ func (r report) printSteps(w io.Writer) {
 	}
 	const row = "%2v %-16s %9v %7v %6v %7v  %s\n"
 	fmt.Fprintf(w, row, "", "", "", "", "", "", tens)
-	fmt.Fprintf(w, row, "", "step", walker.Succeeded, walker.Excused, walker.Failed, walker.Skipped, ones)
+	fmt.Fprintf(w, row, "", "step", tally.Succeeded, tally.Excused, tally.Failed, tally.Skipped, ones)
 	var pairs, overlaps int
 	for i, name := range names {
 		var marks []byte
@@ -80,7 +81,7 @@ func (r report) printSteps(w io.Writer) {
 			marks, pairs, overlaps = append(marks, ".>|#"[follows+2*beside]), pairs+follows, overlaps+beside
 		}
 		n := r.Outcomes[name]
-		fmt.Fprintf(w, row, i+1, name, n[walker.Succeeded], n[walker.Excused], n[walker.Failed], n[walker.Skipped], marks)
+		fmt.Fprintf(w, row, i+1, name, n[tally.Succeeded], n[tally.Excused], n[tally.Failed], n[tally.Skipped], marks)
 	}
 	fmt.Fprintf(w, "\nThe step of a column has come after that of the row (>), beside it (|), or both (#).\n"+
 		"ordered pairs: %d of %d, and %d side by side\n", pairs, len(names)*len(names), overlaps)

@@ -18,6 +18,7 @@ import (
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/plan"
 	"fermata/experiments/walk/internal/rig"
+	"fermata/experiments/walk/internal/tally"
 	"fermata/experiments/walk/internal/walker"
 )
 
@@ -29,7 +30,7 @@ const (
 
 // outcome is what the process of a seed reports.
 type outcome struct {
-	Tally   walker.Tally
+	Tally   tally.Tally
 	Finding *model.Finding
 	logs    string // their directory, if there is a finding
 }

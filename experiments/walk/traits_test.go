@@ -7,7 +7,7 @@ import (
 
 	"fermata/experiments/walk/internal/guest"
 	"fermata/experiments/walk/internal/plan"
-	"fermata/experiments/walk/internal/walker"
+	"fermata/experiments/walk/internal/tally"
 )
 
 func TestSeeds_WithAndWithout(t *testing.T) {
@@ -51,7 +51,7 @@ func TestLong_WalkRareSteps(t *testing.T) {
 		t.Fatalf("found %v, %v", out.Finding, err)
 	}
 	for _, m := range cfg.Script {
-		if out.Tally.Outcomes[m.Step][walker.Succeeded] == 0 {
+		if out.Tally.Outcomes[m.Step][tally.Succeeded] == 0 {
 			t.Errorf("%s has not succeeded: %v", m.Step, out.Tally.Outcomes[m.Step])
 		}
 	}

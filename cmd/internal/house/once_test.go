@@ -61,7 +61,7 @@ var saidOnce = []struct {
 		"experiments/guests/debian.go":                   "moves the output of another program",
 		"experiments/guests/quick/quick.go":              "moves the output of another program",
 		"experiments/internal/release/release.go":        "moves the output of another program",
-		"experiments/walk/internal/walker/container.go":  "renames a directory",
+		"experiments/walk/internal/sources/sources.go":   "renames a directory",
 		"experiments/walk/internal/walker/failpoints.go": "renames a symbolic link",
 		"experiments/walk/internal/walker/files.go":      "moves a base image away",
 		"internal/counters/on.go":                        "writes too often to wait for the disk",

@@ -53,7 +53,8 @@ var bugs = []bug{
 	{
 		name: "hot-chunk", file: "nodeagent/capture/hot.go",
 		old: "err := c.saveWhole(ref, ch, true)", new: "var err error; ch.saved.add(0, ref.region.unitCount(ref.index))",
-		want: model.WrongData, flags: "-favour checkpoint,rollback -with busy,small-thresholds -without small-capture," + slow,
+		want:  model.WrongData,
+		flags: "-favour checkpoint,rollback -with busy,small-thresholds -without small-capture," + slow,
 	},
 	{
 		name: "aborted-draft", file: "nodeagent/internal/pages/draft.go",

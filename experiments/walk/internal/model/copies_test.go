@@ -48,18 +48,22 @@ func TestJudge_Copies(t *testing.T) {
 		"its node is away":       {Turn{Copies: []Copy{confirmed(runs, 22), moved}, Unended: []string{"n1"}}, ""},
 		"the other node is away": {Turn{Copies: []Copy{confirmed(runs, 22), moved}, Unended: []string{"n2"}}, SecondCopy},
 
-		"short stand":          {Turn{Copies: []Copy{runs, qemu("g2", "n2", 1, 2, 20, 27)}}, ""},
-		"long stand":           {Turn{Copies: []Copy{stands}}, LongPause},
-		"before the turn":      {Turn{Copies: []Copy{qemu("g2", "n2", 1, 12)}}, ""},
-		"until its end":        {Turn{Copies: []Copy{ended(qemu("g2", "n2", 1, 2, 20), 40)}}, LongPause},
-		"with leave":           {Turn{Copies: []Copy{stands}, Leaves: leave(19, 35, false)}, ""},
-		"beyond its leave":     {Turn{Copies: []Copy{stands}, Leaves: leave(19, 25, false)}, LongPause},
-		"half paused":          {Turn{Copies: []Copy{runs, stands}, Leaves: leave(19, 41, false)}, HalfPaused},
-		"held by a fault":      {Turn{Copies: []Copy{runs, stands}, Leaves: leave(19, 41, true)}, ""},
-		"woken soon after one": {Turn{Copies: []Copy{qemu("g1", "n1", 1, 2, 20, 36), stands}, Leaves: leave(19, 41, false)}, ""},
+		"short stand":      {Turn{Copies: []Copy{runs, qemu("g2", "n2", 1, 2, 20, 27)}}, ""},
+		"long stand":       {Turn{Copies: []Copy{stands}}, LongPause},
+		"before the turn":  {Turn{Copies: []Copy{qemu("g2", "n2", 1, 12)}}, ""},
+		"until its end":    {Turn{Copies: []Copy{ended(qemu("g2", "n2", 1, 2, 20), 40)}}, LongPause},
+		"with leave":       {Turn{Copies: []Copy{stands}, Leaves: leave(19, 35, false)}, ""},
+		"beyond its leave": {Turn{Copies: []Copy{stands}, Leaves: leave(19, 25, false)}, LongPause},
+		"half paused":      {Turn{Copies: []Copy{runs, stands}, Leaves: leave(19, 41, false)}, HalfPaused},
+		"held by a fault":  {Turn{Copies: []Copy{runs, stands}, Leaves: leave(19, 41, true)}, ""},
+		"woken soon after one": {
+			Turn{Copies: []Copy{qemu("g1", "n1", 1, 2, 20, 36), stands}, Leaves: leave(19, 41, false)}, "",
+		},
 
-		"pause as reported":    {Turn{Copies: []Copy{qemu("g1", "n1", 1, 2, 20, 21)}, Taken: reports(time.Second)}, ""},
-		"pause is understated": {Turn{Copies: []Copy{qemu("g1", "n1", 1, 2, 20, 22)}, Taken: reports(time.Second)}, LongPause},
+		"pause as reported": {Turn{Copies: []Copy{qemu("g1", "n1", 1, 2, 20, 21)}, Taken: reports(time.Second)}, ""},
+		"pause is understated": {
+			Turn{Copies: []Copy{qemu("g1", "n1", 1, 2, 20, 22)}, Taken: reports(time.Second)}, LongPause,
+		},
 	} {
 		c.turn.Span, c.turn.MaxStand, c.turn.Listed = Span{second(10), second(50)}, 8*time.Second, c.turn.Taken
 		var got Kind

@@ -50,8 +50,8 @@ func Traits() (names []string) {
 	return names
 }
 
-// Choose returns the settings of a seed, with some traits and without others. Each trait has a random stream of its own,
-// so the rest stays as the seed has drawn it.
+// Choose returns the settings of a seed, with some traits and without others. Each trait has a random stream of its
+// own, so the rest stays as the seed has drawn it.
 func Choose(seed uint64, with, without []string) Settings {
 	s := Draw(seed)
 	s.Spill = s.Spill && !slices.Contains(without, spill)

@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 )
@@ -105,4 +107,14 @@ func (h *Host) Files(v Volume) (paths []string) {
 		return nil
 	})
 	return paths
+}
+
+// FilesOf returns the files of the clusters with a prefix, apart from hot sets, of which a node keeps the latest.
+func (h *Host) FilesOf(prefix string, volumes ...Volume) (files []string) {
+	for _, v := range volumes {
+		files = append(files, h.Files(v)...)
+	}
+	return slices.DeleteFunc(files, func(f string) bool {
+		return !strings.Contains(f, prefix) || strings.Contains(f, "/touched/")
+	})
 }

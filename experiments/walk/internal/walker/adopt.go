@@ -5,6 +5,7 @@ import (
 	"os"
 	"time"
 
+	"fermata/experiments/walk/internal/blueprint"
 	"fermata/experiments/walk/internal/guest"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/rig"
@@ -33,12 +34,12 @@ func (a *act) adopt() error {
 	take := func() error { return f.take(f.pick("", "--mode stop", "--audit")) }
 	var saved guest.Stamp
 	return inTurn(
-		func() error { return writeBase(f.files+".raw", [32]byte{}) },
+		func() error { return blueprint.WriteBase(f.files+".raw", [32]byte{}) },
 		func() error { return f.launch() }, f.question,
 		run("adopt %s g1=%s:%s.qmp", f.cluster, f.host.Name, f.files), take, f.question, take,
 		func() error { saved = f.has; return f.question() },
 		func() error { f.end(); return os.Truncate(f.files+".raw", 0) },
-		func() error { return writeBase(f.files+".raw", [32]byte{2}) },
+		func() error { return blueprint.WriteBase(f.files+".raw", [32]byte{2}) },
 		func() error { return f.launch("-S", "-incoming", "defer") },
 		func() error { return f.mustRefuse("rollback " + f.cluster) },
 		func() error {

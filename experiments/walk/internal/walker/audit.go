@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"strings"
 	"time"
 
 	"fermata/experiments/walk/internal/model"
@@ -66,16 +65,6 @@ func (w *walker) openFiles() (counts []int) {
 	return counts
 }
 
-// filesOf returns the files of the clusters with a prefix, apart from hot sets, of which a node keeps the latest.
-func filesOf(prefix string, h *rig.Host, volumes ...rig.Volume) (files []string) {
-	for _, v := range volumes {
-		files = append(files, h.Files(v)...)
-	}
-	return slices.DeleteFunc(files, func(f string) bool {
-		return !strings.Contains(f, prefix) || strings.Contains(f, "/touched/")
-	})
-}
-
 // windUp checks all guests and the repository in full, deletes the clusters, and checks that they leave nothing.
 func (w *walker) windUp(ctx context.Context, openFiles []int) error {
 	w.log("END")
@@ -111,7 +100,7 @@ func (w *walker) windUp(ctx context.Context, openFiles []int) error {
 			if pids := h.Processes(rig.QEMU, rig.Gateway, rig.Sentry); len(pids) > 0 {
 				return fmt.Errorf("%s still has %d processes of guests", h.Name, len(pids))
 			}
-			ofBranches := filesOf(branchPrefix, h, rig.State)
+			ofBranches := h.FilesOf(branchPrefix, rig.State)
 			if files := slices.Concat(h.Files(rig.Memory), h.Files(rig.Tier), ofBranches); len(files) > 0 {
 				return fmt.Errorf("%s still has %v", h.Name, files)
 			}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"fermata/experiments/walk/internal/campaign"
+	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/guest"
 	"fermata/experiments/walk/internal/model"
 	"fermata/protocol/api"
@@ -71,16 +72,16 @@ func startCampaign(mode campaign.Mode) func(*act) error {
 
 // runCampaign begins or resumes a campaign, and judges its new trials.
 func (a *act) runCampaign(c *started) error {
-	ended := func(r *refusal) bool {
-		return r.status == campaign.StatusFailed || r.status == campaign.StatusInconclusive
+	ended := func(r *excuse.Refusal) bool {
+		return r.Status == campaign.StatusFailed || r.Status == campaign.StatusInconclusive
 	}
 	lacks, status := a.lacks(c.Checkpoint), 0
-	_, err := a.call(command{line: c.line, killed: a.oneIn(3), excuse: func(r *refusal) bool {
+	_, err := a.call(command{line: c.line, killed: a.oneIn(3), excuse: func(r *excuse.Refusal) bool {
 		return ended(r) || lacks(r)
 	}})
-	r, refused := errors.AsType[*refusal](err)
+	r, refused := errors.AsType[*excuse.Refusal](err)
 	if c.over = err == nil || refused && ended(r); refused {
-		status = r.status
+		status = r.Status
 	}
 	trials, unread := campaign.Trials(c.dir)
 	if unread != nil {
@@ -95,7 +96,7 @@ func (a *act) runCampaign(c *started) error {
 		a.log("  trial %d (%s): %s %s", t.Number, t.Name, t.Verdict, t.Reason)
 		a.saw("trials", string(c.Mode)+"-"+t.Verdict)
 	}
-	wrong := c.Judge(fresh, a.shared || a.mayPass(&refusal{status: statusAborted}))
+	wrong := c.Judge(fresh, a.shared || a.mayPass(&excuse.Refusal{Status: excuse.StatusAborted}))
 	if c.over {
 		wrong = cmp.Or(wrong, c.JudgeEnd(trials, status))
 	}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/rig"
 )
@@ -32,9 +33,10 @@ func (a *act) cleanCampaign() error {
 
 func (a *act) runClean(c *started) error {
 	a.note(func(t *turn) { t.Deleted = append(t.Deleted, c.kept...) })
-	_, err := a.call(command{line: "campaign clean --yes " + c.dir, killed: a.oneIn(3), excuse: func(r *refusal) bool {
+	line := "campaign clean --yes " + c.dir
+	_, err := a.call(command{line: line, killed: a.oneIn(3), excuse: func(r *excuse.Refusal) bool {
 		_, err := os.Stat(filepath.Join(c.dir, "state.json")) // a command was ended before its first or last write
-		return r.status == statusNotFound && errors.Is(err, fs.ErrNotExist) && (c.condemned || !c.over)
+		return r.Status == excuse.StatusNotFound && errors.Is(err, fs.ErrNotExist) && (c.condemned || !c.over)
 	}})
 	return err
 }
@@ -54,7 +56,7 @@ func (a *act) clean(c *started) error {
 	if err = a.runClean(c); unexcused(err) != nil {
 		return err
 	}
-	if _, gone := os.Stat(c.dir); err == nil && gone == nil {
+	if _, absent := os.Stat(c.dir); err == nil && absent == nil {
 		return model.Leak.Found("fermata campaign clean has left %s", c.dir)
 	}
 	a.note(func(*turn) { a.campaigns = slices.DeleteFunc(a.campaigns, func(o *started) bool { return o == c }) })
@@ -67,7 +69,7 @@ func (a *act) clean(c *started) error {
 	}
 	return a.await(a.ctx, model.Leak, func() error {
 		for _, h := range a.rig.Nodes {
-			if files := filesOf(c.Name+"-", h, rig.State, rig.Memory, rig.Tier); len(files) > 0 {
+			if files := h.FilesOf(c.Name+"-", rig.State, rig.Memory, rig.Tier); len(files) > 0 {
 				return fmt.Errorf("fermata campaign clean has left %v", files)
 			}
 		}

@@ -14,7 +14,7 @@ func (a *act) stop(cluster string) error {
 }
 
 func (a *act) start() error {
-	if err := a.refillCache(); err != nil {
+	if err := a.sources.Refill(); err != nil {
 		return err
 	}
 	rep, err := a.call(command{line: "cluster start " + a.cluster, excuse: a.inDoubt, failed: func(from time.Time) {

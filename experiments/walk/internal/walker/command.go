@@ -6,74 +6,24 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
+	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/model"
 	"fermata/protocol/wait"
-)
-
-// Exit statuses, from docs/scripting.md.
-const (
-	statusInvalid     = 2
-	statusNotFound    = 3
-	statusExists      = 4
-	statusBusy        = 6
-	statusUnavailable = 7
-	statusNoSpace     = 8
-	statusMismatch    = 9
-	statusCorrupt     = 10
-	statusAborted     = 11
-	statusDeadline    = 12
-	statusUnknown     = 13
-	statusInterrupted = 130
-	statusKilled      = -1 // as os/exec reports it
 )
 
 // maxRepeats bounds how often a command is repeated for a reason that should pass.
 const maxRepeats = 8
 
-// refusal is the failure of a command.
-type refusal struct {
-	line    string
-	status  int
-	said    string
-	excused bool
-
-	beside   []string // the steps that have disturbed it
-	inTime   bool     // it is that of a rescue that had the time
-	expected bool     // its command may fail so even if nothing disturbs it
-}
-
-func (r *refusal) Error() string {
-	return fmt.Sprintf("fermata %s: exit status %d: %s", r.line, r.status, r.said)
-}
-
-func (r *refusal) circumstances() string {
-	if len(r.beside) == 0 {
-		return ""
-	}
-	return "; that is not explained by " + strings.Join(r.beside, " or ")
-}
-
-func (r *refusal) says(status int, text string) bool {
-	return r.status == status && strings.Contains(r.said, text)
-}
-
 // unexcused returns what the error of a step means for the walk: nothing, a finding, or that the walk itself is broken.
 func unexcused(err error) error {
-	switch r, refused := errors.AsType[*refusal](err); {
-	case errors.Is(err, errSkipped), refused && r.excused:
+	if errors.Is(err, errSkipped) {
 		return nil
-	case refused && r.status == statusCorrupt:
-		return model.Damage.Found("%v", r)
-	case refused && strings.Contains(r.said, "error while loading state"): // some devices check memory when they load
-		return model.WrongData.Found("QEMU has refused what was put back: %v", r)
-	case refused && r.inTime:
-		return model.FailedRescue.Found("%v%s", r, r.circumstances())
-	case refused:
-		return model.FailedStep.Found("%v%s", r, r.circumstances())
+	}
+	if r, refused := errors.AsType[*excuse.Refusal](err); refused {
+		return r.Finding()
 	}
 	return err
 }
@@ -102,12 +52,12 @@ type report struct {
 
 // command is a command line, and what the walk expects of it.
 type command struct {
-	line    string               // its words contain no spaces
-	excuse  func(*refusal) bool  // reports whether it may fail so even if nothing disturbs it; optional
-	failed  func(from time.Time) // is called for each attempt that has failed; optional
-	inTime  bool                 // it is a rescue that has the time, so it must succeed at once
-	killed  bool                 // an interrupt is a SIGKILL
-	reports bool                 // its output fits a report
+	line    string                     // its words contain no spaces
+	excuse  func(*excuse.Refusal) bool // reports whether it may fail so even if nothing disturbs it; optional
+	failed  func(from time.Time)       // is called for each attempt that has failed; optional
+	inTime  bool                       // it is a rescue that has the time, so it must succeed at once
+	killed  bool                       // an interrupt is a SIGKILL
+	reports bool                       // its output fits a report
 }
 
 // run runs a command whose output does not matter.
@@ -120,33 +70,33 @@ func (a *act) run(format string, args ...any) error {
 func (a *act) call(c command) (report, error) {
 	for attempt := 0; ; attempt++ {
 		rep, err := a.callOnce(c)
-		r, refused := errors.AsType[*refusal](err)
+		r, refused := errors.AsType[*excuse.Refusal](err)
 		if !refused {
 			return rep, err
 		}
 		if c.failed != nil {
 			c.failed(rep.span.From)
 		}
-		if r.status == statusCorrupt {
+		if r.Status == excuse.StatusCorrupt {
 			a.note(func(t *turn) { t.Damage = append(t.Damage, r.Error()) })
 		}
-		r.beside, r.inTime, r.expected = a.others(), c.inTime && unsaved(r), c.excuse != nil && c.excuse(r)
-		r.excused = r.isExcused()
-		if r.excused || r.inTime || attempt == maxRepeats || !a.mayPass(r) {
+		r.Beside, r.InTime, r.Expected = a.others(), c.inTime && excuse.Unsaved(r), c.excuse != nil && c.excuse(r)
+		r.Excused = r.IsExcused()
+		if r.Excused || r.InTime || attempt == maxRepeats || !a.mayPass(r) {
 			return rep, r
 		}
-		a.saw("commands repeated", fmt.Sprint("status-", r.status))
+		a.saw("commands repeated", fmt.Sprint("status-", r.Status))
 		_ = wait.For(a.ctx, time.Duration(a.Slow)*50*time.Millisecond<<attempt) // the next attempt reports a Ctrl-C
 	}
 }
 
 // mayPass reports whether a refusal may have a cause that passes. Daemons need some seconds to connect again.
-func (a *act) mayPass(r *refusal) bool {
+func (a *act) mayPass(r *excuse.Refusal) bool {
 	if !a.shared && a.readEvents(a.ctx) != nil { // they tell if a busy machine has let a lease expire
 		return true
 	}
-	passing := slices.Contains([]int{statusUnavailable, statusAborted, statusDeadline, statusUnknown}, r.status)
-	return r.status == statusBusy || passing && time.Since(a.disturbed) < a.patience()/3
+	passing := excuse.Exits(excuse.StatusUnavailable, excuse.StatusAborted, excuse.StatusDeadline, excuse.StatusUnknown)
+	return r.Status == excuse.StatusBusy || passing(r) && time.Since(a.disturbed) < a.patience()/3
 }
 
 func (a *act) callOnce(c command) (rep report, err error) {
@@ -175,7 +125,7 @@ func (a *act) callOnce(c command) (rep report, err error) {
 	case strings.Contains(said.String(), "\ngoroutine "):
 		return rep, model.Crash.Found("fermata %s: %s", line, &said)
 	case status != 0:
-		r := &refusal{line: line, status: status, said: message(said.String())}
+		r := &excuse.Refusal{Line: line, Status: status, Said: excuse.Message(said.String())}
 		a.log("  %v (%s)", r, took)
 		return rep, r
 	case c.reports:
@@ -185,14 +135,4 @@ func (a *act) callOnce(c command) (rep report, err error) {
 	}
 	a.log("  fermata %s (%s)", line, took)
 	return rep, nil
-}
-
-// message returns the error in what a command has written to standard error.
-func message(said string) string {
-	said = strings.TrimSpace(said)
-	var doc struct{ Error struct{ Message string } }
-	if json.Unmarshal([]byte(said[strings.LastIndex(said, "\n")+1:]), &doc) != nil {
-		return strings.Join(strings.Fields(said), " ")
-	}
-	return doc.Error.Message
 }

@@ -2,10 +2,7 @@ package walker
 
 import (
 	"cmp"
-	"errors"
-	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"fermata/coordinator/history"
@@ -32,7 +29,7 @@ func (a *act) damagePack() error {
 		if err := inTurn(take, func() error { return v.stop(v.cluster) }); err != nil {
 			return err
 		}
-		mend, err := flipLargestPack(slices.DeleteFunc(v.rig.Head.Files(rig.Repository), func(file string) bool {
+		mend, err := rig.FlipLargestPack(slices.DeleteFunc(v.rig.Head.Files(rig.Repository), func(file string) bool {
 			return slices.Contains(old, file)
 		}))
 		if err != nil {
@@ -50,27 +47,4 @@ func (a *act) damagePack() error {
 		}
 		return v.run("checkpoints verify %s", damaged) // which also takes the mark off the pack
 	})
-}
-
-// flipLargestPack inverts a byte in the middle of a pack, where it has pages. mend inverts it again.
-func flipLargestPack(files []string) (mend func() error, _ error) {
-	var largest string
-	var size int64
-	for _, file := range files {
-		if info, err := os.Stat(file); err == nil && strings.HasSuffix(file, ".pack") && info.Size() > size {
-			largest, size = file, info.Size()
-		}
-	}
-	flip := func() error {
-		f, err := os.OpenFile(largest, os.O_RDWR, 0)
-		if err != nil {
-			return err
-		}
-		b := make([]byte, 1)
-		if _, err = f.ReadAt(b, size/2); err == nil {
-			_, err = f.WriteAt([]byte{^b[0]}, size/2)
-		}
-		return errors.Join(err, f.Close())
-	}
-	return flip, flip()
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/rig"
 	"fermata/protocol/api"
@@ -78,7 +79,7 @@ func (a *act) asNode(verb, node string) string {
 func (a *act) within(line string) command {
 	if a.shared && a.oneIn(2) {
 		line += fmt.Sprint(" --within ", a.lease()*time.Duration(1+a.rand.IntN(4)))
-		return command{line: line, excuse: overdue}
+		return command{line: line, excuse: excuse.Overdue}
 	}
 	return command{line: fmt.Sprint(line, " --within ", a.patience()), inTime: true}
 }
@@ -87,7 +88,7 @@ func (a *act) awaitState(want api.ClusterState) error {
 	return a.await(a.ctx, model.Stuck, func() error {
 		c, err := ask(a.ctx, a.walker, api.OperatorClient.GetCluster, &api.GetClusterRequest{Name: a.cluster})
 		if err == nil && c.GetState() != want {
-			err = fmt.Errorf("want %s, but %s", want, describe(c))
+			err = fmt.Errorf("want %s, but %s", want, model.Describe(c))
 		}
 		return err
 	})

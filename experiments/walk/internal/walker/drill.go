@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/guest"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/rig"
@@ -163,7 +164,7 @@ func (a *act) writesPack() bool {
 // mustFail runs a command once, and wants it to end with one of these exit statuses.
 func (a *act) mustFail(line string, statuses ...int) (took time.Duration, _ error) {
 	rep, err := a.callOnce(command{line: line})
-	if r, refused := errors.AsType[*refusal](err); refused && slices.Contains(statuses, r.status) {
+	if r, refused := errors.AsType[*excuse.Refusal](err); refused && slices.Contains(statuses, r.Status) {
 		return rep.span.To.Sub(rep.span.From), nil
 	} else if refused || err == nil {
 		return 0, model.FailedStep.Found("fermata %s must end with an exit status of %v, but: %v", line, statuses, err)
@@ -174,9 +175,9 @@ func (a *act) mustFail(line string, statuses ...int) (took time.Duration, _ erro
 // loseClient evicts the head, and then a node. Checkpoints must fail promptly, until the host has a new mount.
 func (a *act) loseClient() error {
 	for _, h := range a.rig.Hosts()[:2] {
-		statuses := []int{statusUnavailable}
+		statuses := []int{excuse.StatusUnavailable}
 		if h != a.rig.Head { // a round may have begun
-			statuses = append(statuses, statusAborted)
+			statuses = append(statuses, excuse.StatusAborted)
 		}
 		err := a.inTurn(func() error {
 			remount, err := a.evict(h)
@@ -214,7 +215,7 @@ func (a *act) exceedQuota() error {
 		if err := a.await(a.ctx, model.Stuck, func() error { return a.rig.FeelsQuota(a.ctx) }); err != nil {
 			return err
 		}
-		_, err = a.mustFail("checkpoint "+a.cluster, statusNoSpace)
+		_, err = a.mustFail("checkpoint "+a.cluster, excuse.StatusNoSpace)
 		return err
 	}
 	frees := func(what string, part func() error) func() error {

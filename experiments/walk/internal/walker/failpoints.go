@@ -37,7 +37,8 @@ func (a *act) failAtPoint() error { return a.strike(a.first.points, "error", "er
 // loseLeader kills the coordinator between two of its decisions, so that its successor has to complete the first step.
 // By the clock, a kill would rarely hit these moments.
 func (a *act) loseLeader() error {
-	return a.strike(slices.DeleteFunc(slices.Clone(a.first.points), func(p failpoint.Point) bool { return !isLeaders(p) }), "kill")
+	points := slices.DeleteFunc(slices.Clone(a.first.points), func(p failpoint.Point) bool { return !isLeaders(p) })
+	return a.strike(points, "kill")
 }
 
 func isLeaders(p failpoint.Point) bool { return strings.HasPrefix(string(p), "coordinator/") }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"fermata/experiments/walk/internal/blueprint"
 	"fermata/experiments/walk/internal/guest"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/plan"
@@ -20,14 +21,14 @@ func (a *act) moveBase() error {
 	if !slices.Contains(a.Settings.Disks, plan.External) {
 		return errSkipped
 	}
-	here, there := a.rig.Path(baseFile), a.rig.Path("moved.raw")
+	here, there := a.rig.Path(blueprint.BaseFile), a.rig.Path("moved.raw")
 	if err := os.Rename(here, there); err != nil {
 		return err
 	}
-	a.log("  %s has moved", baseFile)
+	a.log("  %s has moved", blueprint.BaseFile)
 	then := []func() error{a.relocateToNewest, a.drainNode, a.final}
 	err := inTurn(a.checkpoint, then[a.rand.IntN(len(then))])
-	return errors.Join(err, os.Rename(there, here), os.Symlink(baseFile, there))
+	return errors.Join(err, os.Rename(there, here), os.Symlink(blueprint.BaseFile, there))
 }
 
 // failSpill takes the disk for spilled memory away from a node, or lets it lose what it has got.
@@ -49,8 +50,8 @@ func (a *act) failSpill() error {
 	return err
 }
 
-// seekSecret checks that no file of the repository or of a tier has excluded memory. Compression leaves the secret as it
-// is, but encryption hides it.
+// seekSecret checks that no file of the repository or of a tier has excluded memory. Compression leaves the secret as
+// it is, but encryption hides it.
 func (w *walker) seekSecret() error {
 	if !w.Settings.Shape.Excluded {
 		return nil

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/guest"
 	"fermata/experiments/walk/internal/model"
 )
@@ -20,8 +21,8 @@ func (a *act) injectFreeze() error {
 	}
 	ticks := false
 	a.note(func(t *turn) { ticks = slices.Contains(t.Ticking, a.cluster) })
-	id, err := a.injectUnless(g.GetName(), fmt.Sprint("freeze --for ", lasts), func(r *refusal) bool {
-		return ticks && r.says(statusBusy, "a checkpoint of it is being taken")
+	id, err := a.injectUnless(g.GetName(), fmt.Sprint("freeze --for ", lasts), func(r *excuse.Refusal) bool {
+		return ticks && r.Says(excuse.StatusBusy, "a checkpoint of it is being taken")
 	})
 	if err != nil || a.shared {
 		a.sleep(150 * time.Millisecond)
@@ -38,8 +39,8 @@ func (a *act) injectFreeze() error {
 	if saves {
 		err = a.checkpoint()
 	} else {
-		_, err = a.injectUnless(g.GetName(), a.pick("pause", "slow --speed 30%")+" --for 2s", func(r *refusal) bool {
-			return r.says(statusInvalid, "it is frozen")
+		_, err = a.injectUnless(g.GetName(), a.pick("pause", "slow --speed 30%")+" --for 2s", func(r *excuse.Refusal) bool {
+			return r.Says(excuse.StatusInvalid, "it is frozen")
 		})
 		if err == nil && !ticks {
 			return model.WrongVerdict.Found("guest %s of %s has taken another fault while frozen", g.GetName(), a.cluster)

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/guest"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/plan"
@@ -18,13 +19,13 @@ func (a *act) guest() *api.GuestStatus {
 
 // inject injects a fault, and gives it time to strike. It ends with the move at the latest.
 func (a *act) inject(victim, fault string) error {
-	_, err := a.injectUnless(victim, fault, func(r *refusal) bool { return r.says(statusBusy, "lazy") })
+	_, err := a.injectUnless(victim, fault, func(r *excuse.Refusal) bool { return r.Says(excuse.StatusBusy, "lazy") })
 	a.sleep(150 * time.Millisecond)
 	return err
 }
 
 // injectUnless injects a fault, which may be refused with an excuse, and returns its ID.
-func (a *act) injectUnless(victim, fault string, excuse func(*refusal) bool) (string, error) {
+func (a *act) injectUnless(victim, fault string, excuse func(*excuse.Refusal) bool) (string, error) {
 	a.note(func(t *turn) { t.injected = true })
 	rep, err := a.call(command{
 		line: "inject " + a.cluster + " " + fault + " --guests " + victim, reports: true, excuse: excuse,

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 
+	"fermata/experiments/walk/internal/blueprint"
 	"fermata/experiments/walk/internal/image/content"
 	"fermata/experiments/walk/internal/model"
 )
@@ -14,8 +15,6 @@ import (
 const (
 	// parcel is the file that logins write, through the overlay.
 	parcel = "/parcel"
-	// quiesced exists in a guest between its hooks.
-	quiesced = "/dev/shm/quiesced"
 )
 
 // deliver copies random bytes into a guest. The function that it returns fetches and compares them.
@@ -65,7 +64,7 @@ func (a *act) login() error {
 		return err
 	}
 	return a.await(a.ctx, model.Stuck, func() error { // for the hook after the last cut or restart
-		return a.run("exec %s -- test ! -e %s", a.cluster, quiesced)
+		return a.run("exec %s -- test ! -e %s", a.cluster, blueprint.Quiesced)
 	})
 }
 

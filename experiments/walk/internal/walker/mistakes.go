@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/plan"
 )
@@ -58,7 +59,7 @@ func (a *act) mistakes() error {
 // startWrong checks that a wrong cluster is refused when it is created or started, and can be removed.
 func (a *act) startWrong(keys string) error {
 	err := a.createFrom(fmt.Sprintf("name: %s\nguests: [{name: g1, accel: %s, %s}]\n", a.cluster, a.Accel, keys))
-	if r, refused := errors.AsType[*refusal](err); refused && isFinal(r) {
+	if r, refused := errors.AsType[*excuse.Refusal](err); refused && isFinal(r) {
 		return nil
 	}
 	if err != nil {
@@ -68,8 +69,9 @@ func (a *act) startWrong(keys string) error {
 }
 
 // isFinal reports whether a status names a cause, and none that says to try again later.
-func isFinal(r *refusal) bool {
-	return r.status > 1 && !exits(statusDeadline, statusUnknown)(r) && !r.says(statusBusy, "in progress")
+func isFinal(r *excuse.Refusal) bool {
+	return r.Status > 1 && !excuse.Exits(excuse.StatusDeadline, excuse.StatusUnknown)(r) &&
+		!r.Says(excuse.StatusBusy, "in progress")
 }
 
 // mustRefuse runs a command that must fail with a status that tells why.

@@ -9,8 +9,10 @@ import (
 	"sync"
 	"time"
 
+	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/plan"
+	"fermata/experiments/walk/internal/tally"
 	"fermata/protocol/wait"
 )
 
@@ -64,23 +66,23 @@ func (w *walker) move(ctx context.Context, m plan.Move) error {
 	var failure error
 	errs := w.perform(ctx, cluster, all, m.Seed)
 	for i, err := range errs {
-		outcome := Succeeded
-		if r, refused := errors.AsType[*refusal](err); refused {
-			if r.reconsider(idle(all, errs)); !r.excused && (len(all) > 1 || r.inTime) {
-				r.excused = w.readEvents(ctx) == nil && w.turn.lostNode() && gone(r)
+		outcome := tally.Succeeded
+		if r, refused := errors.AsType[*excuse.Refusal](err); refused {
+			if r.Reconsider(idle(all, errs)); !r.Excused && (len(all) > 1 || r.InTime) {
+				r.Excused = w.readEvents(ctx) == nil && w.turn.lostNode() && excuse.Gone(r)
 			}
 		}
 		if errors.Is(err, errSkipped) {
-			outcome = Skipped
+			outcome = tally.Skipped
 		} else if taken = append(taken, all[i].name); unexcused(err) != nil {
-			outcome, failure = Failed, cmp.Or(failure, unexcused(err))
+			outcome, failure = tally.Failed, cmp.Or(failure, unexcused(err))
 		} else if err != nil {
-			outcome = Excused
+			outcome = tally.Excused
 		}
-		w.tally.Outcomes.add(all[i].name, outcome, 1)
+		w.tally.Outcomes.Count(all[i].name, outcome, 1)
 	}
 	if len(taken) > 0 {
-		w.tally.moved(taken)
+		w.tally.Moved(taken)
 	}
 	if failure != nil {
 		return failure
@@ -104,8 +106,8 @@ func (w *walker) move(ctx context.Context, m plan.Move) error {
 	return nil
 }
 
-// idle returns the steps beside the first that have done nothing. A cancel or a failpoint that has missed the first step
-// may still have hit another.
+// idle returns the steps beside the first that have done nothing. A cancel or a failpoint that has missed the first
+// step may still have hit another.
 func idle(all []step, errs []error) (names []string) {
 	for i := 1; i < len(all); i++ {
 		if errors.Is(errs[i], errSkipped) && !slices.Contains([]string{"cancel", "failpoint", all[0].name}, all[i].name) {
@@ -186,7 +188,7 @@ func (w *walker) perform(ctx context.Context, cluster string, all []step, seed u
 			w.allowStandFor(step.name, prepared)
 		}
 	}
-	if lingers.of(s.steps...) {
+	if excuse.Lingers.Of(s.steps...) {
 		w.disturbed = time.Now()
 	}
 	return errs

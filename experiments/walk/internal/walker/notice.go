@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fermata/coordinator/history"
+	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/rig"
 	"fermata/protocol/api"
@@ -84,7 +85,7 @@ func (a *act) interruptAutomatic(h hold) error {
 	node, noticed := h.host.Name, time.Now()
 	line, done := fmt.Sprint(a.leaving(node), " --within ", noticeTime), make(chan error, 1)
 	go func() {
-		done <- a.clear(command{line: line, excuse: busy}, node)
+		done <- a.clear(command{line: line, excuse: excuse.Busy}, node)
 	}()
 	isCordoned := func() (bool, error) {
 		n, _ := ask(a.ctx, a.walker, api.OperatorClient.GetNode, &api.GetNodeRequest{Name: node}) // or it is asked again

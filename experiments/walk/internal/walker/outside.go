@@ -5,15 +5,16 @@ import (
 	"slices"
 	"time"
 
+	"fermata/experiments/walk/internal/blueprint"
 	"fermata/experiments/walk/internal/guest"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/rig"
 )
 
 // outsideVisitor describes guests whose network has a key for the bridge to the outside. Busy ones send to all.
-func (a *act) outsideVisitor(key, more string) blueprint {
+func (a *act) outsideVisitor(key, more string) blueprint.Cluster {
 	b := a.newVisitor(visitorPrefix)
-	b.Shape.Busy, b.Shape.MTU, b.Shape.Cards, b.networkKeys = true, 1500, 1, ", "+key+": "+rig.Outside+more
+	b.Shape.Busy, b.Shape.MTU, b.Shape.Cards, b.NetworkKeys = true, 1500, 1, ", "+key+": "+rig.Outside+more
 	return b
 }
 

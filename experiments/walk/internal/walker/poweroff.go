@@ -55,7 +55,7 @@ func (a *act) awaitOff(count int) error {
 	return a.await(a.ctx, model.Stuck, func() error {
 		c, err := a.current()
 		if err == nil && len(slices.DeleteFunc(slices.Clone(c.GetGuests()), isOff)) > len(a.guests)-count {
-			err = errors.New("a guest has powered off, but " + describe(c))
+			err = errors.New("a guest has powered off, but " + model.Describe(c))
 		}
 		return err
 	})
@@ -102,7 +102,7 @@ func hasFinished(c *api.Cluster) bool {
 
 // revive tells the model which guests are off, questions the others, and boots them all. A branch is removed instead.
 func (a *act) revive(c *api.Cluster) error {
-	a.log("  revive: %s", describe(c))
+	a.log("  revive: %s", model.Describe(c))
 	for _, g := range c.GetGuests() {
 		if isOff(g) {
 			a.saw("guests asked", "found-powered-off")

@@ -9,7 +9,9 @@ import (
 	"strings"
 
 	"fermata/coordinator/spec"
+	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/model"
+	"fermata/experiments/walk/internal/sources"
 )
 
 // remedy finds the command that an error names.
@@ -19,7 +21,7 @@ var remedy = regexp.MustCompile("`fermata (container refill [^`]+)`")
 // Branches go first, because they have those files open.
 func (a *act) purgeCache() error {
 	a = a.alone(a.ctx, original)
-	if err := errors.Join(a.provideSources(a.ctx), a.refillCache(), a.removeBranches()); err != nil {
+	if err := errors.Join(a.provideSources(a.ctx), a.sources.Refill(), a.removeBranches()); err != nil {
 		return err
 	}
 	if err := a.take(); err != nil {
@@ -35,18 +37,18 @@ func (a *act) purgeCache() error {
 	}
 	_, err = a.call(command{
 		line:   "restart " + original + " --dry-run --from " + id,
-		excuse: func(r *refusal) bool { return remedy.MatchString(r.said) || a.lacks(id)(r) },
+		excuse: func(r *excuse.Refusal) bool { return remedy.MatchString(r.Said) || a.lacks(id)(r) },
 	})
-	r, refused := errors.AsType[*refusal](err)
+	r, refused := errors.AsType[*excuse.Refusal](err)
 	switch {
 	case err == nil:
 		return model.FailedStep.Found("%s could be restarted without its image", id)
-	case !refused || !remedy.MatchString(r.said):
+	case !refused || !remedy.MatchString(r.Said):
 		return err // the next boot gets the files back from the walk
-	case !strings.Contains(r.said, a.rig.Path(imageSource)):
+	case !strings.Contains(r.Said, a.rig.Path(sources.Image)):
 		return model.FailedStep.Found("the source is not named: %v", r)
 	}
-	if err := a.refillBy(remedy.FindStringSubmatch(r.said)[1], image); err != nil {
+	if err := a.refillBy(remedy.FindStringSubmatch(r.Said)[1], image); err != nil {
 		return err
 	}
 	if a.oneIn(3) {
@@ -68,8 +70,6 @@ func (a *act) purge() (image string, _ error) {
 	if err := errors.Join(kernelErr, initrdErr, a.emptyCache()); err != nil {
 		return "", err
 	}
-	a.sources.mu.Lock()
-	defer a.sources.mu.Unlock()
 	for _, link := range [][2]string{{kernel, g.Kernel}, {initrd, g.Initrd}} {
 		if link[0] != link[1] && a.oneIn(2) { // the link stays, and may dangle
 			err = errors.Join(err, os.Symlink(filepath.Base(link[0]), link[1]))
@@ -86,19 +86,18 @@ func (a *act) purge() (image string, _ error) {
 
 // refillBy runs the command that an error has named. If the source has been rebuilt, that needs the earlier one.
 func (a *act) refillBy(line, image string) error {
-	isRebuilt := func(r *refusal) bool { return len(a.sources.earlier) > 0 && strings.Contains(r.said, "other content") }
+	earlier := a.sources.Earlier()
+	isRebuilt := func(r *excuse.Refusal) bool { return len(earlier) > 0 && strings.Contains(r.Said, "other content") }
 	_, err := a.call(command{line: line, excuse: isRebuilt})
-	if r, refused := errors.AsType[*refusal](err); refused && isRebuilt(r) {
+	if r, refused := errors.AsType[*excuse.Refusal](err); refused && isRebuilt(r) {
 		if _, err := os.Stat(image); !errors.Is(err, fs.ErrNotExist) {
 			return model.WrongData.Found("%s is there after %v", image, r)
 		}
 		a.saw("caches refilled", "from-an-earlier-source")
-		err = a.run("%s --from %s", line, strings.Join(a.sources.earlier, " --from "))
+		err = a.run("%s --from %s", line, strings.Join(earlier, " --from "))
 	}
 	if err == nil {
-		a.sources.mu.Lock()
-		defer a.sources.mu.Unlock()
-		clear(a.sources.lost) // so that a boot gets nothing from the walk
+		a.sources.Forget() // so that a boot gets nothing from the walk
 	}
 	return err
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/plan"
 )
@@ -17,8 +18,8 @@ func (a *act) withStable(id, line string) error {
 		return errSkipped
 	}
 	lacks := a.lacks(id)
-	_, err := a.call(command{line: line + " " + id, excuse: func(r *refusal) bool {
-		return r.keepsBase() || lacks(r)
+	_, err := a.call(command{line: line + " " + id, excuse: func(r *excuse.Refusal) bool {
+		return keepsBase(r) || lacks(r)
 	}})
 	return err
 }
@@ -28,7 +29,7 @@ func (a *act) deleteCheckpoint() error { return a.delete(a.recent(a.stable())) }
 func (a *act) delete(id string) error {
 	a.note(func(t *turn) { t.Deleted = append(t.Deleted, id) })
 	err := a.withStable(id, "checkpoints delete")
-	if r, refused := errors.AsType[*refusal](err); refused && r.keepsBase() {
+	if r, refused := errors.AsType[*excuse.Refusal](err); refused && keepsBase(r) {
 		a.note(func(t *turn) {
 			if i := slices.Index(t.Deleted, id); i >= 0 {
 				t.Deleted = slices.Delete(t.Deleted, i, i+1)
@@ -38,8 +39,8 @@ func (a *act) delete(id string) error {
 	return err
 }
 
-func (r *refusal) keepsBase() bool {
-	return r.status == statusBusy && strings.Contains(r.said, "transient checkpoints build on")
+func keepsBase(r *excuse.Refusal) bool {
+	return r.Status == excuse.StatusBusy && strings.Contains(r.Said, "transient checkpoints build on")
 }
 
 // keepRule chooses a rule for a cluster, or for all, and returns its flags.
@@ -65,7 +66,7 @@ func (a *act) renew() error { return a.run("repo renew --purge-age 1s") }
 func (a *act) exportAndImport() error {
 	id, file := a.recent(a.stable()), a.rig.Path(a.newName("export"))
 	defer os.Remove(file)
-	if err := a.withStable(id, "checkpoints export -f "+file+a.movedBases()); err != nil {
+	if err := a.withStable(id, "checkpoints export -f "+file+a.sources.MovedBases()); err != nil {
 		return err
 	}
 	if !a.oneIn(4) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -38,7 +37,7 @@ func (w *walker) restAfter(ctx context.Context, work guest.Work) error {
 		if err := w.look(ctx); err != nil {
 			return err
 		}
-		if !slices.EqualFunc(probed, w.clusters, sameRun) {
+		if !slices.EqualFunc(probed, w.clusters, model.SameRun) {
 			return errors.New("a cluster has changed while its guests were asked")
 		}
 		return nil
@@ -64,12 +63,6 @@ func (w *walker) restAfter(ctx context.Context, work guest.Work) error {
 	return err
 }
 
-// sameRun reports whether two states of a cluster show the same incarnation.
-func sameRun(a, b *api.Cluster) bool {
-	return a.GetName() == b.GetName() && a.GetState() == b.GetState() && slices.EqualFunc(a.GetGuests(), b.GetGuests(),
-		func(a, b *api.GuestStatus) bool { return a.GetEpoch() == b.GetEpoch() })
-}
-
 // explainRuns checks that no recovery came without a cause, and notes those that a dead leader may not have reported.
 func (w *walker) explainRuns(before []*api.Cluster) error {
 	t := &w.turn
@@ -77,16 +70,14 @@ func (w *walker) explainRuns(before []*api.Cluster) error {
 		return model.LostGuest.Found("a cluster had to be recovered, although nothing has harmed it")
 	}
 	for _, c := range w.clusters {
-		same := slices.ContainsFunc(before, func(b *api.Cluster) bool { return sameRun(b, c) })
-		if !same && t.mayFall && recoversItself(c) && slices.Contains(t.seen, history.LeaderElected) {
+		same := slices.ContainsFunc(before, func(b *api.Cluster) bool { return model.SameRun(b, c) })
+		if !same && t.mayFall && model.RecoversItself(c) && slices.Contains(t.seen, history.LeaderElected) {
 			t.Restores = append(t.Restores,
 				model.Restore{Span: model.Span{From: t.From}, Cluster: c.GetName(), Choice: model.Recovery})
 		}
 	}
 	return nil
 }
-
-func recoversItself(c *api.Cluster) bool { return c.GetRecovery().GetPolicy().GetMode() == "auto" }
 
 // settle does what an operator would do after a move. It returns an error until all clusters run.
 func (w *walker) settle(ctx context.Context) error {
@@ -105,7 +96,7 @@ func (w *walker) settle(ctx context.Context) error {
 	for _, c := range w.clusters {
 		a := w.alone(ctx, c.GetName())
 		recovery := c.GetRecovery()
-		if recovery.GetAttempts() > maxAttempts && recoversItself(c) {
+		if recovery.GetAttempts() > maxAttempts && model.RecoversItself(c) {
 			return cmp.Or(a.setRecovery(true), errRepaired)
 		}
 		if hasFinished(c) {
@@ -115,12 +106,12 @@ func (w *walker) settle(ctx context.Context) error {
 			recovery.GetPhase() != "pending" {
 			continue
 		}
-		returns := recoversItself(c) && c.GetDesiredState() == api.ClusterState_CLUSTER_STATE_RUNNING &&
+		returns := model.RecoversItself(c) && c.GetDesiredState() == api.ClusterState_CLUSTER_STATE_RUNNING &&
 			recovery.GetPhase() != "abandoned" && recovery.GetPhase() != "asked"
-		if isDown(c) && !returns {
+		if model.IsDown(c) && !returns {
 			return a.repair(c)
 		}
-		return errors.New(describe(c))
+		return errors.New(model.Describe(c))
 	}
 	return nil
 }
@@ -134,7 +125,7 @@ func (w *walker) tidy(ctx context.Context) error {
 		}
 	}
 	for _, c := range w.clusters {
-		if w.turn.injected && !isDown(c) {
+		if w.turn.injected && !model.IsDown(c) {
 			if err := a.run("inject clear %s", c.GetName()); err != nil {
 				return err
 			}
@@ -144,38 +135,14 @@ func (w *walker) tidy(ctx context.Context) error {
 	return nil
 }
 
-func isDown(c *api.Cluster) bool {
-	switch c.GetState() {
-	case api.ClusterState_CLUSTER_STATE_STOPPED, api.ClusterState_CLUSTER_STATE_BROKEN,
-		api.ClusterState_CLUSTER_STATE_ENDED:
-		return true
-	case api.ClusterState_CLUSTER_STATE_DEGRADED:
-		return slices.ContainsFunc(c.GetGuests(), func(g *api.GuestStatus) bool {
-			return g.GetState() == api.GuestState_GUEST_STATE_DEAD || g.GetState() == api.GuestState_GUEST_STATE_ABSENT
-		})
-	}
-	return false
-}
-
-func describe(c *api.Cluster) string {
-	if c == nil {
-		return "the cluster is deleted"
-	}
-	text := fmt.Sprintf("cluster %s is %s %s", c.GetName(), c.GetState(), c.GetReason())
-	for _, g := range slices.Concat(c.GetGuests(), c.GetLeftovers()) {
-		text += fmt.Sprintf("; %s on %s is %s %s", g.GetName(), g.GetNode(), g.GetState(), g.GetReason())
-	}
-	return text + "; recovery: " + c.GetRecovery().GetPhase() + " " + c.GetRecovery().GetReason()
-}
-
 // repair brings back a cluster that is down, or deleted if c is nil. A branch is removed instead.
 func (a *act) repair(c *api.Cluster) error {
 	if err := cmp.Or(a.readEvents(a.ctx), a.list(a.ctx)); err != nil {
 		return err
 	}
-	a.log("  repair: %s", describe(c))
+	a.log("  repair: %s", model.Describe(c))
 	if !a.turn.mayFall {
-		return model.LostGuest.Found("nothing has harmed it, but %s", describe(c))
+		return model.LostGuest.Found("nothing has harmed it, but %s", model.Describe(c))
 	}
 	var err error
 	switch {

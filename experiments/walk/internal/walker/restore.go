@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/plan"
 )
@@ -83,15 +84,15 @@ func (a *act) restoreBy(line, source string, clusters ...string) error {
 }
 
 // lacks excuses a command whose checkpoint has just been superseded. The model judges whether it might go.
-func (a *act) lacks(id string) func(*refusal) bool {
-	return func(r *refusal) bool {
+func (a *act) lacks(id string) func(*excuse.Refusal) bool {
+	return func(r *excuse.Refusal) bool {
 		if a.inDoubt(r) {
 			return true
 		}
 		if a.shared { // it cannot ask the coordinator
-			return id != "" && r.says(statusNotFound, id)
+			return id != "" && r.Says(excuse.StatusNotFound, id)
 		}
-		return id != "" && r.status == statusNotFound && a.list(a.ctx) == nil &&
+		return id != "" && r.Status == excuse.StatusNotFound && a.list(a.ctx) == nil &&
 			!slices.ContainsFunc(a.turn.Listed, func(c model.Checkpoint) bool { return c.ID == id })
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/image/content"
 	"fermata/experiments/walk/internal/model"
 	"fermata/protocol/api"
@@ -27,9 +28,9 @@ func (a *act) transient() error { return a.take("--transient", a.pick("", a.chec
 func (a *act) take(flags ...string) error { return a.takeUnless(nil, flags...) }
 
 // takeUnless is take for a checkpoint that may fail with an excuse.
-func (a *act) takeUnless(excuse reason, flags ...string) error {
+func (a *act) takeUnless(expected excuse.Reason, flags ...string) error {
 	line := "checkpoint " + a.cluster + " " + strings.Join(flags, " ")
-	rep, err := a.call(command{line: line, reports: true, excuse: excuse})
+	rep, err := a.call(command{line: line, reports: true, excuse: expected})
 	if err != nil {
 		return err
 	}
@@ -101,8 +102,8 @@ func (a *act) checkpointInBackground() error {
 }
 
 func (a *act) drain() error {
-	_, err := a.call(command{line: "checkpoints drain " + a.cluster, reports: true, excuse: func(r *refusal) bool {
-		return r.status == statusNotFound && strings.Contains(r.said, "has no transient checkpoint") || a.inDoubt(r)
+	_, err := a.call(command{line: "checkpoints drain " + a.cluster, reports: true, excuse: func(r *excuse.Refusal) bool {
+		return r.Status == excuse.StatusNotFound && strings.Contains(r.Said, "has no transient checkpoint") || a.inDoubt(r)
 	}})
 	if err == nil {
 		a.note(func(t *turn) { t.Drained = append(t.Drained, a.cluster) })
@@ -111,7 +112,7 @@ func (a *act) drain() error {
 }
 
 // inDoubt excuses a command that needs a transient checkpoint which the walk may have destroyed.
-func (a *act) inDoubt(r *refusal) (doubt bool) {
+func (a *act) inDoubt(r *excuse.Refusal) (doubt bool) {
 	a.note(func(t *turn) {
 		doubt = slices.ContainsFunc(slices.Concat(a.model.Checkpoints(a.cluster), t.Listed), func(c model.Checkpoint) bool {
 			return a.model.Doubtful(c, t.Wiped...) && strings.Contains(r.Error(), c.ID)

@@ -3,20 +3,18 @@ package walker
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"time"
 
-	"fermata/experiments/walk/internal/plan"
+	"fermata/experiments/walk/internal/blueprint"
 	"fermata/experiments/walk/internal/rig"
+	"fermata/experiments/walk/internal/sources"
 	"fermata/internal/threshold"
 )
 
 const (
 	original     = "w" // the cluster that is no branch
 	branchPrefix = "twig"
-	baseFile     = "base.raw"
-	diskMiB      = 3 // more than one leaf of an image
 )
 
 // setUp starts the rig and the original cluster.
@@ -29,19 +27,21 @@ func (w *walker) setUp(ctx context.Context) (err error) {
 	if w.rig, err = rig.Start(ctx, w.rigConfig()); err != nil {
 		return err
 	}
+	w.sources = &sources.Sources{Rig: w.rig, GuestDir: w.GuestDir, Program: w.Program, Log: w.log}
 	kernel, err := os.ReadFile(w.Kernel)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(os.WriteFile(w.rig.Path("kernel"), kernel, 0o644), writeBase(w.rig.Path(baseFile), [32]byte{}),
-		os.WriteFile(w.rig.Path("spec.yaml"), []byte(w.spec(w.originalBlueprint())), 0o644)); err != nil {
+	if err := errors.Join(os.WriteFile(w.rig.Path("kernel"), kernel, 0o644),
+		blueprint.WriteBase(w.rig.Path(blueprint.BaseFile), [32]byte{}),
+		os.WriteFile(w.rig.Path("spec.yaml"), []byte(w.originalBlueprint().Spec()), 0o644)); err != nil {
 		return err
 	}
 	w.turn.From = time.Now()
 	a := w.alone(ctx, original)
 	for _, part := range []func() error{
 		func() error { return w.awaitNodes(ctx) },
-		func() error { return a.run("image add base %s --format raw", w.rig.Path(baseFile)) },
+		func() error { return a.run("image add base %s --format raw", w.rig.Path(blueprint.BaseFile)) },
 		a.create,
 		a.start,
 		func() error { return a.setRecovery(w.Settings.Recovery) },
@@ -67,24 +67,14 @@ func (w *walker) rigConfig() rig.Config {
 		Ceph: w.Ceph, OnDisk: s.RepositoryOnDisk && !w.Ceph, Cgroup: w.Cgroup,
 	}
 	if s.Container {
-		cfg.NodeMiB, cfg.ContainerKernel = 6144, kernelSource
+		cfg.NodeMiB, cfg.ContainerKernel = 6144, sources.Kernel
 	}
-	for _, memory := range s.Nodes {
-		node := rig.NodeConfig{HugePages: memory == plan.Huge}
-		if node.HugePages {
-			memory = plan.Shared
-		}
-		node.Settings = fmt.Sprintf(`guest_memory: %s
-agent_mib: 512
-capture_mib: %d
-lazy_mib_per_s: %d
-drain_budget: %s
-storage: {compression: %s, mib_per_s: %d}
-`, memory, s.CaptureMiB, s.LazyMiBPerS, w.lease(), s.Compression, s.StorageMiBPerS)
-		if s.Spill { // state_dir is in memory, and the file has no name
-			node.Settings += fmt.Sprintf("spill_dir: %s\nspill_mib: %d\n", rig.Spill, s.SpillMiB)
-		}
-		cfg.Nodes = append(cfg.Nodes, node)
-	}
+	cfg.Nodes = blueprint.Nodes(s, w.lease())
 	return cfg
+}
+
+func (w *walker) originalBlueprint() blueprint.Cluster {
+	return blueprint.Cluster{
+		Settings: w.Settings, Name: original, Accel: w.Accel, GuestNames: w.guests, Pause: w.pauseBudget(), Image: "base",
+	}
 }

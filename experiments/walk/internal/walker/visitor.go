@@ -3,10 +3,11 @@ package walker
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"time"
 
+	"fermata/experiments/walk/internal/blueprint"
+	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/guest"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/plan"
@@ -17,9 +18,9 @@ import (
 const visitorPrefix = "visitor"
 
 // newVisitor describes a cluster of small guests with the seed's shape, and no disks.
-func (a *act) newVisitor(prefix string) blueprint {
+func (a *act) newVisitor(prefix string) blueprint.Cluster {
 	b := a.originalBlueprint()
-	b.name, b.GuestMiB, b.Disks, b.Container, b.Gateway = a.newName(prefix), 16, nil, false, false
+	b.Name, b.GuestMiB, b.Disks, b.Container, b.Gateway = a.newName(prefix), 16, nil, false, false
 	return b
 }
 
@@ -49,9 +50,9 @@ func (a *act) createFrom(spec string) error {
 }
 
 // visit boots a visitor, works on it, and removes it with its checkpoints.
-func (a *act) visit(b blueprint, work func(v *act) error) error {
-	v := a.visitor(b.name)
-	return inTurn(func() error { return v.createFrom(a.spec(b)) }, v.start, v.question,
+func (a *act) visit(b blueprint.Cluster, work func(v *act) error) error {
+	v := a.visitor(b.Name)
+	return inTurn(func() error { return v.createFrom(b.Spec()) }, v.start, v.question,
 		func() error { return work(v) }, v.dismiss)
 }
 
@@ -82,21 +83,23 @@ func (a *act) backAndQuestion() error {
 	return a.question()
 }
 
+var tooTight = excuse.Either(excuse.Mentions("budget|waited too long|watchdog"), excuse.Exits(excuse.StatusDeadline))
+
 // tightPause gives busy guests so small a pause budget that checkpoints are refused or given up. Those that succeed
 // must be right all the same.
 func (a *act) tightPause() error {
 	b := a.newVisitor(visitorPrefix)
 	b.Shape.Busy, b.Shape.MTU, b.GuestMiB = true, 0, plan.Pick(a.rand, 24, 48)
-	b.pause = plan.Pick(a.rand, 50*time.Millisecond, 50*time.Millisecond, 200*time.Millisecond)
+	b.Pause = plan.Pick(a.rand, 50*time.Millisecond, 50*time.Millisecond, 200*time.Millisecond)
 	return a.visit(b, func(v *act) error {
 		saved := false
 		for _, flags := range []string{"--mode stop", "", v.checkpointFlags()} {
-			err := v.takeUnless(either(mentions("budget|waited too long|watchdog"), exits(statusDeadline)), flags)
+			err := v.takeUnless(tooTight, flags)
 			if unexcused(err) != nil {
 				return err
 			}
 			if err == nil {
-				if err := v.judgeBudget(b.pause); err != nil {
+				if err := v.judgeBudget(b.Pause); err != nil {
 					return err
 				}
 			}
@@ -130,13 +133,13 @@ func (a *act) judgeBudget(budget time.Duration) error {
 func (a *act) oddMachine() error {
 	b := a.newVisitor(visitorPrefix)
 	for _, key := range []string{"display: true", "guest_tool: true", "watchdog_device: true", "rng: false"} {
-		b.guestKeys += a.pick("", ", "+key)
+		b.GuestKeys += a.pick("", ", "+key)
 	}
 	pinned := a.oneIn(2) && len(a.guests) <= len(a.rig.Nodes)
 	if pinned { // each node believes that it has all processors, but may have only one
-		b.Shape.CPUs, b.guestKeys = 1, b.guestKeys+", pin: true"
+		b.Shape.CPUs, b.GuestKeys = 1, b.GuestKeys+", pin: true"
 	} else {
-		b.Shape.CPUs, b.guestKeys = 2, b.guestKeys+", numa_nodes: 2"
+		b.Shape.CPUs, b.GuestKeys = 2, b.GuestKeys+", numa_nodes: 2"
 	}
 	return a.visit(b, func(v *act) error {
 		back := func() error { return v.restore("rollback", "", v.pick("", v.loading())) }
@@ -147,18 +150,18 @@ func (a *act) oddMachine() error {
 // loseStoredImage removes a base image from the repository while guests use it. Their checkpoint must restart.
 func (a *act) loseStoredImage() error {
 	b := a.newVisitor(visitorPrefix)
-	b.Disks, b.image = []plan.Disk{plan.Image}, b.name
-	file := a.rig.Path(b.name + ".raw")
+	b.Disks, b.Image = []plan.Disk{plan.Image}, b.Name
+	file := a.rig.Path(b.Name + ".raw")
 	defer os.Remove(file)
-	if err := writeBase(file, [32]byte{1, byte(a.rand.Uint32()), byte(a.rand.Uint32())}); err != nil {
+	if err := blueprint.WriteBase(file, [32]byte{1, byte(a.rand.Uint32()), byte(a.rand.Uint32())}); err != nil {
 		return err
 	}
 	add := func(name string) error { return a.run("image add %s %s --format raw", name, file) }
-	if err := add(b.image); err != nil {
+	if err := add(b.Image); err != nil {
 		return err
 	}
 	return a.visit(b, func(v *act) error {
-		err, renamed := v.run("image remove %s", b.image), v.oneIn(3)
+		err, renamed := v.run("image remove %s", b.Image), v.oneIn(3)
 		if renamed {
 			err = errors.Join(err, add("other"))
 		}
@@ -170,13 +173,4 @@ func (a *act) loseStoredImage() error {
 		}
 		return err
 	})
-}
-
-// writeBase writes a base image, whose first half is zeros.
-func writeBase(path string, seed [32]byte) error {
-	base := make([]byte, diskMiB<<20)
-	if _, err := rand.NewChaCha8(seed).Read(base[len(base)/2:]); err != nil {
-		return err
-	}
-	return os.WriteFile(path, base, 0o644)
 }

@@ -17,6 +17,8 @@ import (
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/plan"
 	"fermata/experiments/walk/internal/rig"
+	"fermata/experiments/walk/internal/sources"
+	"fermata/experiments/walk/internal/tally"
 	"fermata/protocol/api"
 	"fermata/protocol/client"
 )
@@ -52,7 +54,7 @@ type walker struct {
 	guests []string
 	log    func(format string, args ...any)
 
-	sources sources
+	sources *sources.Sources
 	storage sync.Mutex // held during a fault of CephFS
 
 	// These change only while no step runs.
@@ -64,7 +66,7 @@ type walker struct {
 
 	mu        sync.Mutex
 	turn      turn                     // guarded by mu while steps run, like the following
-	tally     Tally                    // of this seed
+	tally     tally.Tally              // of this seed
 	stamp     guest.Stamp              // the latest
 	took      map[string]time.Duration // by step: about how long it takes
 	named     int                      // branches and exports so far
@@ -91,6 +93,9 @@ func (w *walker) note(change func(*turn)) {
 	change(&w.turn)
 }
 
+// saw counts something that shows how deep the walk goes.
+func (w *walker) saw(topic, what string) { w.note(func(*turn) { w.tally.Seen.Count(topic, what, 1) }) }
+
 func (w *walker) lease() time.Duration { return time.Duration(w.Slow) * 3 * time.Second }
 
 // patience limits the wait for anything that must happen.
@@ -98,10 +103,10 @@ func (w *walker) patience() time.Duration { return time.Duration(w.Slow) * time.
 
 // Walk walks in a process that rig.Isolated has started, and writes all that it does to log. The error is a
 // *model.Finding if Fermata is to blame.
-func Walk(ctx context.Context, cfg Config, log io.Writer) (Tally, error) {
+func Walk(ctx context.Context, cfg Config, log io.Writer) (tally.Tally, error) {
 	w := &walker{
-		Config: cfg, log: result.Notes(log), tally: NewTally(),
-		checked: map[string]bool{}, took: map[string]time.Duration{}, sources: sources{lost: map[string][]byte{}},
+		Config: cfg, log: result.Notes(log), tally: tally.New(),
+		checked: map[string]bool{}, took: map[string]time.Duration{},
 	}
 	for i := range cfg.Settings.Guests {
 		w.guests = append(w.guests, fmt.Sprint("g", i+1))

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/guest"
 	"fermata/protocol/wait"
 )
@@ -20,7 +21,7 @@ func (a *act) loseWrites() error {
 	}
 	a.expectBoot(g.GetName())
 	cut := fmt.Sprint("power-cut --keep-writes --after 500ms --for ", a.patience())
-	id, err := a.injectUnless(g.GetName(), cut, func(r *refusal) bool { return r.says(statusBusy, "lazy") })
+	id, err := a.injectUnless(g.GetName(), cut, func(r *excuse.Refusal) bool { return r.Says(excuse.StatusBusy, "lazy") })
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package walker
+package job
 
 import (
 	"errors"
@@ -28,12 +28,12 @@ type jobSite interface {
 type installedSite struct{ *batchJob }
 
 func (s installedSite) begin(id string, args ...string) (*exec.Cmd, error) {
-	return s.rig.RunCommand(s.ctx, id, s.dir, args...), s.rig.BeginJob(s.ctx, id)
+	return s.Rig.RunCommand(s.Ctx, id, s.dir, args...), s.Rig.BeginJob(s.Ctx, id)
 }
 
-func (s installedSite) end(id string) error          { return s.rig.EndJob(s.ctx, id) }
-func (s installedSite) command(args ...string) error { return s.run("%s", strings.Join(args, " ")) }
-func (s installedSite) prune() error                 { return s.run("repo prune --compact-below 0.99") }
+func (s installedSite) end(id string) error          { return s.Rig.EndJob(s.Ctx, id) }
+func (s installedSite) command(args ...string) error { return s.Command("%s", strings.Join(args, " ")) }
+func (s installedSite) prune() error                 { return s.Command("repo prune --compact-below 0.99") }
 func (installedSite) judge() error                   { return nil } // the walk's audit does
 
 // ownSite is what a job brings along.
@@ -42,17 +42,17 @@ type ownSite struct {
 	id string // of the latest attempt
 }
 
-func (s *ownSite) private() string { return s.rig.Path(s.key, "private") }
+func (s *ownSite) private() string { return s.Rig.Path(s.key, "private") }
 
 func (s *ownSite) begin(id string, args ...string) (*exec.Cmd, error) {
 	s.id = id
 	err := errors.Join(os.MkdirAll(s.private(), 0o700), os.Chown(s.private(), rig.JobUser, rig.JobUser))
-	return s.rig.OwnRunCommand(s.ctx, id, s.dir, s.private(), args...), err
+	return s.Rig.OwnRunCommand(s.Ctx, id, s.dir, s.private(), args...), err
 }
 
 func (s *ownSite) end(string) error {
-	return s.await(s.ctx, model.Leak, func() error {
-		if left := s.rig.JobProcesses(); len(left) > 0 {
+	return s.Await(s.Ctx, model.Leak, func() error {
+		if left := s.Rig.JobProcesses(); len(left) > 0 {
 			return fmt.Errorf("the job has left %q", left)
 		}
 		return nil
@@ -60,7 +60,7 @@ func (s *ownSite) end(string) error {
 }
 
 func (s *ownSite) command(args ...string) error {
-	if err := s.rig.InJob(s.ctx, s.id, args...); err != nil {
+	if err := s.Rig.InJob(s.Ctx, s.id, args...); err != nil {
 		return model.FailedStep.Found("%v", err)
 	}
 	return nil
@@ -72,7 +72,7 @@ func (s *ownSite) prune() error {
 }
 
 func (s *ownSite) judge() error {
-	for _, dir := range []string{filepath.Join(s.private(), "jobs"), s.rig.JobTemp()} {
+	for _, dir := range []string{filepath.Join(s.private(), "jobs"), s.Rig.JobTemp()} {
 		if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {
 			return model.Leak.Found("the job has left %v in %s: %v", left, dir, err)
 		}

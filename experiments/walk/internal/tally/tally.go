@@ -1,4 +1,5 @@
-package walker
+// Package tally counts what a walk has covered.
+package tally
 
 // Outcome is what has become of a step.
 type Outcome string
@@ -25,8 +26,8 @@ type Tally struct {
 // Table holds counts by row and column.
 type Table[C comparable] map[string]map[C]int
 
-// NewTally returns an empty tally.
-func NewTally() Tally {
+// New returns an empty tally.
+func New() Tally {
 	return Tally{Outcomes: Table[Outcome]{}, Pairs: Table[string]{}, Overlaps: Table[string]{}, Seen: Table[string]{}}
 }
 
@@ -39,21 +40,22 @@ func (t *Tally) Add(o Tally) {
 	t.Seen.merge(o.Seen)
 }
 
-// moved counts a move, by those of its steps that were not skipped.
-func (t *Tally) moved(steps []string) {
+// Moved counts a move, by those of its steps that were not skipped.
+func (t *Tally) Moved(steps []string) {
 	t.Moves++
 	for i, step := range steps {
 		for _, before := range t.last {
-			t.Pairs.add(before, step, 1)
+			t.Pairs.Count(before, step, 1)
 		}
 		for _, beside := range steps[i+1:] {
-			t.Overlaps.add(step, beside, 1)
+			t.Overlaps.Count(step, beside, 1)
 		}
 	}
 	t.last = steps
 }
 
-func (t Table[C]) add(row string, column C, n int) {
+// Count adds to a cell.
+func (t Table[C]) Count(row string, column C, n int) {
 	if t[row] == nil {
 		t[row] = map[C]int{}
 	}
@@ -63,10 +65,7 @@ func (t Table[C]) add(row string, column C, n int) {
 func (t Table[C]) merge(o Table[C]) {
 	for row, counts := range o {
 		for column, n := range counts {
-			t.add(row, column, n)
+			t.Count(row, column, n)
 		}
 	}
 }
-
-// saw counts something that shows how deep the walk goes.
-func (w *walker) saw(topic, what string) { w.note(func(*turn) { w.tally.Seen.add(topic, what, 1) }) }
