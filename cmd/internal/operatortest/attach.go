@@ -30,7 +30,8 @@ type Guests struct {
 	// ConsolePort is the port that plays the console.
 	ConsolePort atomic.Int64
 
-	sshds sync.WaitGroup
+	sshds    sync.WaitGroup
+	starting sync.RWMutex // is shared while an sshd starts, and taken for good when the test ends
 
 	mu       sync.Mutex
 	refusals map[string]int // connections that a guest is still to refuse; guarded by mu
@@ -52,7 +53,10 @@ func WithGuests(t testing.TB) (*Server, *Guests) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(g.sshds.Wait)
+	t.Cleanup(func() { // the server has stopped, but not all its handlers
+		g.starting.Lock()
+		g.sshds.Wait()
+	})
 	s := New(t)
 	s.guests.Store(g)
 	return s, g
@@ -138,6 +142,10 @@ func (s *Server) Attach(stream attach.Stream) error {
 // sshd returns a connection to a new sshd. Its namespaces give it /run/sshd, keep its logins out of
 // the records of this machine, and end its commands with it.
 func (g *Guests) sshd(guest string) (net.Conn, error) {
+	if !g.starting.TryRLock() {
+		return nil, net.ErrClosed
+	}
+	defer g.starting.RUnlock()
 	pair, err := syscall.Socketpair(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
