@@ -275,7 +275,8 @@ func (w *world) fail() {
 // adopt decides what becomes of the raise of an earlier leader.
 func (w *world) adopt() {
 	own := w.record.AssignedNodes()
-	made := !w.anySilent(own) && !slices.ContainsFunc(own, func(n string) bool { return w.node(n).epoch != w.record.Since })
+	made := !w.anySilent(own) &&
+		!slices.ContainsFunc(own, func(n string) bool { return w.node(n).epoch != w.record.Since })
 	if w.leader.ran = w.op.touched; w.leader.ran {
 		w.doubt()
 	}

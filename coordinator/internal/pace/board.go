@@ -7,7 +7,8 @@ import (
 	"fermata/coordinator/internal/life"
 )
 
-// Board knows the checkpoints that go on in the background, at most one for each cluster. The zero value is ready for use.
+// Board knows the checkpoints that go on in the background, at most one for each cluster. The zero value is ready
+// for use.
 //
 // Concurrency: safe for use by several goroutines.
 type Board struct {
