@@ -168,11 +168,11 @@ func (a Admin) move(ctx context.Context, cluster, node string, p operation.Progr
 	if err == nil {
 		taken, err = a.Operations.Relocate(ctx, cluster, p)
 	}
-	now, unread := a.Store.Cluster(ctx, cluster)
-	if err != nil && unread == nil && now.Since == c.Since && a.finished(now) {
-		return &api.DrainedCluster{Name: cluster, Left: poweredOff}
-	}
-	if err == nil && !taken.GetStopped() {
+	if err != nil {
+		if now, unread := a.Store.Cluster(ctx, cluster); unread == nil && now.Since == c.Since && a.finished(now) {
+			return &api.DrainedCluster{Name: cluster, Left: poweredOff}
+		}
+	} else if !taken.GetStopped() {
 		return runsOn(cluster, taken)
 	}
 	return drained(cluster, taken, err)

@@ -183,11 +183,10 @@ func (e evacuation) park(ctx context.Context, before store.Cluster) *api.Drained
 		return &api.DrainedCluster{Name: name, Left: poweredOff}
 	case err != nil && !c.Waits(): // a stop that has failed on some node leaves the cluster waiting all the same
 		return drained(name, nil, fmt.Errorf("not saved: %w", err))
-	}
-	entry := drained(name, taken, nil)
-	if err == nil && taken != nil && !taken.GetStopped() {
+	case err == nil && taken != nil && !taken.GetStopped():
 		return runsOn(name, taken)
 	}
+	entry := drained(name, taken, nil)
 	entry.Warnings = slices.DeleteFunc(entry.Warnings, func(w string) bool { return w == life.WaitNotice(e.node) })
 	if err != nil {
 		entry.NotFinal = text.OneLine(err)

@@ -1,9 +1,6 @@
 package capture
 
-import (
-	"errors"
-	"slices"
-)
+import "slices"
 
 // Overdraw implements Instant. It also releases the writers that wait already.
 func (c *Snapshot) Overdraw() (end func()) {
@@ -12,9 +9,7 @@ func (c *Snapshot) Overdraw() (end func()) {
 	waits := slices.Clone(c.waits)
 	c.mu.Unlock()
 	for _, w := range waits {
-		if err := c.admit(w.chunkRef); err != nil && !errors.Is(err, ErrOverBudget) {
-			c.tracker.fail(err)
-		}
+		c.tryAdmit(w.chunkRef)
 	}
 	return func() { c.pool.overdraws.Store(false) }
 }

@@ -135,9 +135,14 @@ func (s *spiller) admitWriters() {
 	s.mu.Unlock()
 	slices.SortFunc(all, func(a, b waiter) int { return a.since.Compare(b.since) })
 	for _, w := range all {
-		if err := w.cut.admit(w.chunkRef); err != nil && !errors.Is(err, ErrOverBudget) {
-			w.cut.tracker.fail(err)
-		}
+		w.cut.tryAdmit(w.chunkRef)
+	}
+}
+
+// tryAdmit is admit for writers that go on waiting if there is no memory for them.
+func (c *Snapshot) tryAdmit(ref chunkRef) {
+	if err := c.admit(ref); err != nil && !errors.Is(err, ErrOverBudget) {
+		c.tracker.fail(err)
 	}
 }
 

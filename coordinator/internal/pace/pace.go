@@ -32,8 +32,8 @@ type position struct{ step, node, guest string }
 
 // stand is the progress at one position.
 type stand struct {
-	begun, advanced time.Time
-	done, total     uint64 // bytes
+	begun       time.Time
+	done, total uint64 // bytes
 }
 
 // New returns a Meter for work that begins now.
@@ -53,7 +53,7 @@ func (m *Meter) Note(e *api.Event, now time.Time) {
 	if !known {
 		s.begun = now
 	}
-	s.advanced, s.done, s.total, m.advanced = now, e.GetDoneBytes(), e.GetTotalBytes(), now
+	s.done, s.total, m.advanced = e.GetDoneBytes(), e.GetTotalBytes(), now
 	m.steps[at] = s
 }
 
