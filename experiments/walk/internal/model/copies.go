@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Copy is one QEMU of a guest, as it tells of itself.
+// Copy is one QEMU process of a guest. Its own monitor reports these facts.
 type Copy struct {
 	Cluster, Guest, Node string
 	Life                 Span      // without an end while it exists; the news of its end may be late

@@ -16,7 +16,7 @@ const stallTime = 3 * time.Second
 
 // slowStorage lets one node take seconds to store its part of a checkpoint. Mostly something else happens meanwhile,
 // which by the clock would rarely hit that phase. While the cluster is half paused, the storage stays slow for long
-// enough to tell whether Fermata merely waits for it.
+// enough to show whether Fermata resumes the paused guests before the storage is done.
 func (a *act) slowStorage() error {
 	if !slices.Contains(a.first.points, failpoint.AgentAfterPersist) {
 		return errSkipped
