@@ -6690,23 +6690,25 @@ func (x *GuestResets) GetLastCause() string {
 }
 
 type NICStatus struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Name           string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Network        string                 `protobuf:"bytes,2,opt,name=network,proto3" json:"network,omitempty"`
-	Mac            string                 `protobuf:"bytes,3,opt,name=mac,proto3" json:"mac,omitempty"`
-	FramesReceived uint64                 `protobuf:"varint,4,opt,name=frames_received,json=framesReceived,proto3" json:"frames_received,omitempty"` // received by the fabric from the guest
-	FramesSent     uint64                 `protobuf:"varint,5,opt,name=frames_sent,json=framesSent,proto3" json:"frames_sent,omitempty"`             // sent by the fabric to the guest
-	FramesDropped  uint64                 `protobuf:"varint,6,opt,name=frames_dropped,json=framesDropped,proto3" json:"frames_dropped,omitempty"`
-	FramesHeld     uint64                 `protobuf:"varint,7,opt,name=frames_held,json=framesHeld,proto3" json:"frames_held,omitempty"`                                                      // waiting for the guest now
-	Bridge         string                 `protobuf:"bytes,8,opt,name=bridge,proto3" json:"bridge,omitempty"`                                                                                 // bridge of the node if the card bypasses the fabric; the counters are then those of its TAP device
-	FramesRecorded uint64                 `protobuf:"varint,9,opt,name=frames_recorded,json=framesRecorded,proto3" json:"frames_recorded,omitempty"`                                          // recorded as channel state of checkpoints
-	FramesInjected uint64                 `protobuf:"varint,10,opt,name=frames_injected,json=framesInjected,proto3" json:"frames_injected,omitempty"`                                         // recorded frames that the last restart delivered again
-	Drops          map[string]uint64      `protobuf:"bytes,11,rep,name=drops,proto3" json:"drops,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`       // frames_dropped by reason
-	FramesSpoofed  uint64                 `protobuf:"varint,12,opt,name=frames_spoofed,json=framesSpoofed,proto3" json:"frames_spoofed,omitempty"`                                            // sent by the guest with the address of another card: delivered, but the address is not learnt
-	Address        string                 `protobuf:"bytes,13,opt,name=address,proto3" json:"address,omitempty"`                                                                              // that the gateway of its network gives it; empty: the network has none
-	Refusals       map[string]uint64      `protobuf:"bytes,14,rep,name=refusals,proto3" json:"refusals,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by that gateway since its start, by reason; empty if there are none
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Name            string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Network         string                 `protobuf:"bytes,2,opt,name=network,proto3" json:"network,omitempty"`
+	Mac             string                 `protobuf:"bytes,3,opt,name=mac,proto3" json:"mac,omitempty"`
+	FramesReceived  uint64                 `protobuf:"varint,4,opt,name=frames_received,json=framesReceived,proto3" json:"frames_received,omitempty"` // received by the fabric from the guest
+	FramesSent      uint64                 `protobuf:"varint,5,opt,name=frames_sent,json=framesSent,proto3" json:"frames_sent,omitempty"`             // sent by the fabric to the guest
+	FramesDropped   uint64                 `protobuf:"varint,6,opt,name=frames_dropped,json=framesDropped,proto3" json:"frames_dropped,omitempty"`
+	FramesHeld      uint64                 `protobuf:"varint,7,opt,name=frames_held,json=framesHeld,proto3" json:"frames_held,omitempty"`                                                      // waiting for the guest now
+	Bridge          string                 `protobuf:"bytes,8,opt,name=bridge,proto3" json:"bridge,omitempty"`                                                                                 // bridge of the node if the card bypasses the fabric; the counters are then those of its TAP device
+	FramesRecorded  uint64                 `protobuf:"varint,9,opt,name=frames_recorded,json=framesRecorded,proto3" json:"frames_recorded,omitempty"`                                          // recorded as channel state of checkpoints
+	FramesInjected  uint64                 `protobuf:"varint,10,opt,name=frames_injected,json=framesInjected,proto3" json:"frames_injected,omitempty"`                                         // recorded frames that the last restart delivered again
+	Drops           map[string]uint64      `protobuf:"bytes,11,rep,name=drops,proto3" json:"drops,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`       // frames_dropped by reason
+	FramesSpoofed   uint64                 `protobuf:"varint,12,opt,name=frames_spoofed,json=framesSpoofed,proto3" json:"frames_spoofed,omitempty"`                                            // sent by the guest with the address of another card: delivered, but the address is not learnt
+	Address         string                 `protobuf:"bytes,13,opt,name=address,proto3" json:"address,omitempty"`                                                                              // that the gateway of its network gives it; empty: the network has none
+	Refusals        map[string]uint64      `protobuf:"bytes,14,rep,name=refusals,proto3" json:"refusals,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by that gateway since its start, by reason; empty if there are none
+	Kernel          bool                   `protobuf:"varint,15,opt,name=kernel,proto3" json:"kernel,omitempty"`                                                                               // its network has the transport kernel
+	FramesReordered uint64                 `protobuf:"varint,16,opt,name=frames_reordered,json=framesReordered,proto3" json:"frames_reordered,omitempty"`                                      // that later ones may have overtaken when the card returned to the kernel's path
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *NICStatus) Reset() {
@@ -6835,6 +6837,20 @@ func (x *NICStatus) GetRefusals() map[string]uint64 {
 		return x.Refusals
 	}
 	return nil
+}
+
+func (x *NICStatus) GetKernel() bool {
+	if x != nil {
+		return x.Kernel
+	}
+	return false
+}
+
+func (x *NICStatus) GetFramesReordered() uint64 {
+	if x != nil {
+		return x.FramesReordered
+	}
+	return 0
 }
 
 // Checkpoint is the report of one committed checkpoint.
@@ -8103,6 +8119,7 @@ type NodeInfo struct {
 	JobCpus        map[string]uint32 `protobuf:"bytes,29,rep,name=job_cpus,json=jobCpus,proto3" json:"job_cpus,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`                        // by the ID of a job: the processors that it has on this node, if it has said so
 	NewestRound    uint64            `protobuf:"varint,40,opt,name=newest_round,json=newestRound,proto3" json:"newest_round,omitempty"`                                                                                      // epoch of the newest round that the node has seen of DescribeRequest.round_of
 	CpuVendor      string            `protobuf:"bytes,60,opt,name=cpu_vendor,json=cpuVendor,proto3" json:"cpu_vendor,omitempty"`                                                                                             // as CPUID names it, such as GenuineIntel; empty: unknown, or the agent is too old
+	KernelNetwork  *KernelNetwork    `protobuf:"bytes,61,opt,name=kernel_network,json=kernelNetwork,proto3" json:"kernel_network,omitempty"`                                                                                 // absent if the node does not offer the transport kernel
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -8354,6 +8371,74 @@ func (x *NodeInfo) GetCpuVendor() string {
 	return ""
 }
 
+func (x *NodeInfo) GetKernelNetwork() *KernelNetwork {
+	if x != nil {
+		return x.KernelNetwork
+	}
+	return nil
+}
+
+// KernelNetwork is where a node exchanges the frames of networks with the transport kernel, in VXLAN.
+type KernelNetwork struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"` // IPv4
+	Port          uint32                 `protobuf:"varint,2,opt,name=port,proto3" json:"port,omitempty"`      // UDP; all nodes of a network need the same
+	Mtu           uint32                 `protobuf:"varint,3,opt,name=mtu,proto3" json:"mtu,omitempty"`        // the largest that a network can have on this node
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KernelNetwork) Reset() {
+	*x = KernelNetwork{}
+	mi := &file_fermata_proto_msgTypes[97]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KernelNetwork) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KernelNetwork) ProtoMessage() {}
+
+func (x *KernelNetwork) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[97]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KernelNetwork.ProtoReflect.Descriptor instead.
+func (*KernelNetwork) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{97}
+}
+
+func (x *KernelNetwork) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *KernelNetwork) GetPort() uint32 {
+	if x != nil {
+		return x.Port
+	}
+	return 0
+}
+
+func (x *KernelNetwork) GetMtu() uint32 {
+	if x != nil {
+		return x.Mtu
+	}
+	return 0
+}
+
 // QEMUSupport lists the machine types and CPU models that a node's QEMU offers.
 type QEMUSupport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -8367,7 +8452,7 @@ type QEMUSupport struct {
 
 func (x *QEMUSupport) Reset() {
 	*x = QEMUSupport{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8379,7 +8464,7 @@ func (x *QEMUSupport) String() string {
 func (*QEMUSupport) ProtoMessage() {}
 
 func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8392,7 +8477,7 @@ func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QEMUSupport.ProtoReflect.Descriptor instead.
 func (*QEMUSupport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *QEMUSupport) GetMachineTypes() []string {
@@ -8437,7 +8522,7 @@ type Processor struct {
 
 func (x *Processor) Reset() {
 	*x = Processor{}
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8449,7 +8534,7 @@ func (x *Processor) String() string {
 func (*Processor) ProtoMessage() {}
 
 func (x *Processor) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8462,7 +8547,7 @@ func (x *Processor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Processor.ProtoReflect.Descriptor instead.
 func (*Processor) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{98}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Processor) GetAccel() string {
@@ -8512,7 +8597,7 @@ type ProcessorModel struct {
 
 func (x *ProcessorModel) Reset() {
 	*x = ProcessorModel{}
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8524,7 +8609,7 @@ func (x *ProcessorModel) String() string {
 func (*ProcessorModel) ProtoMessage() {}
 
 func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8537,7 +8622,7 @@ func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessorModel.ProtoReflect.Descriptor instead.
 func (*ProcessorModel) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{99}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ProcessorModel) GetName() string {
@@ -8574,7 +8659,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8586,7 +8671,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8599,7 +8684,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{100}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -8646,7 +8731,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8658,7 +8743,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8671,7 +8756,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{101}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Gateway) GetNetwork() string {
@@ -8735,7 +8820,7 @@ type GatewayHost struct {
 
 func (x *GatewayHost) Reset() {
 	*x = GatewayHost{}
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8747,7 +8832,7 @@ func (x *GatewayHost) String() string {
 func (*GatewayHost) ProtoMessage() {}
 
 func (x *GatewayHost) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8760,7 +8845,7 @@ func (x *GatewayHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHost.ProtoReflect.Descriptor instead.
 func (*GatewayHost) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{102}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *GatewayHost) GetGuest() string {
@@ -8796,7 +8881,7 @@ type GatewayForward struct {
 
 func (x *GatewayForward) Reset() {
 	*x = GatewayForward{}
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8808,7 +8893,7 @@ func (x *GatewayForward) String() string {
 func (*GatewayForward) ProtoMessage() {}
 
 func (x *GatewayForward) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8821,7 +8906,7 @@ func (x *GatewayForward) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayForward.ProtoReflect.Descriptor instead.
 func (*GatewayForward) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{103}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *GatewayForward) GetGuest() string {
@@ -8861,7 +8946,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8873,7 +8958,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8886,7 +8971,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{104}
+	return file_fermata_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -8955,7 +9040,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8967,7 +9052,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8980,7 +9065,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{105}
+	return file_fermata_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *LeaveRequest) GetNode() string {
@@ -9006,7 +9091,7 @@ type ReturnRequest struct {
 
 func (x *ReturnRequest) Reset() {
 	*x = ReturnRequest{}
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9018,7 +9103,7 @@ func (x *ReturnRequest) String() string {
 func (*ReturnRequest) ProtoMessage() {}
 
 func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9031,7 +9116,7 @@ func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnRequest.ProtoReflect.Descriptor instead.
 func (*ReturnRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{106}
+	return file_fermata_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ReturnRequest) GetNode() string {
@@ -9050,7 +9135,7 @@ type ReturnReply struct {
 
 func (x *ReturnReply) Reset() {
 	*x = ReturnReply{}
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9062,7 +9147,7 @@ func (x *ReturnReply) String() string {
 func (*ReturnReply) ProtoMessage() {}
 
 func (x *ReturnReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9075,7 +9160,7 @@ func (x *ReturnReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnReply.ProtoReflect.Descriptor instead.
 func (*ReturnReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{107}
+	return file_fermata_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ReturnReply) GetCordon() string {
@@ -9098,7 +9183,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9110,7 +9195,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9123,7 +9208,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{108}
+	return file_fermata_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -9165,7 +9250,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9177,7 +9262,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9190,7 +9275,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{109}
+	return file_fermata_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -9248,7 +9333,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9260,7 +9345,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9273,7 +9358,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{110}
+	return file_fermata_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -9311,7 +9396,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9323,7 +9408,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9336,7 +9421,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{111}
+	return file_fermata_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -9362,7 +9447,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9374,7 +9459,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9387,7 +9472,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{112}
+	return file_fermata_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *DescribeRequest) GetRoundOf() string {
@@ -9416,7 +9501,7 @@ type BeginFaultRequest struct {
 
 func (x *BeginFaultRequest) Reset() {
 	*x = BeginFaultRequest{}
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9428,7 +9513,7 @@ func (x *BeginFaultRequest) String() string {
 func (*BeginFaultRequest) ProtoMessage() {}
 
 func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9441,7 +9526,7 @@ func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginFaultRequest.ProtoReflect.Descriptor instead.
 func (*BeginFaultRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{113}
+	return file_fermata_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *BeginFaultRequest) GetFence() *Fence {
@@ -9519,7 +9604,7 @@ type GuestCard struct {
 
 func (x *GuestCard) Reset() {
 	*x = GuestCard{}
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9531,7 +9616,7 @@ func (x *GuestCard) String() string {
 func (*GuestCard) ProtoMessage() {}
 
 func (x *GuestCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9544,7 +9629,7 @@ func (x *GuestCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestCard.ProtoReflect.Descriptor instead.
 func (*GuestCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{114}
+	return file_fermata_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *GuestCard) GetGuest() string {
@@ -9588,7 +9673,7 @@ type FaultState struct {
 
 func (x *FaultState) Reset() {
 	*x = FaultState{}
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9600,7 +9685,7 @@ func (x *FaultState) String() string {
 func (*FaultState) ProtoMessage() {}
 
 func (x *FaultState) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9613,7 +9698,7 @@ func (x *FaultState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FaultState.ProtoReflect.Descriptor instead.
 func (*FaultState) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{115}
+	return file_fermata_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *FaultState) GetId() string {
@@ -9697,7 +9782,7 @@ type ReadFaultsRequest struct {
 
 func (x *ReadFaultsRequest) Reset() {
 	*x = ReadFaultsRequest{}
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9709,7 +9794,7 @@ func (x *ReadFaultsRequest) String() string {
 func (*ReadFaultsRequest) ProtoMessage() {}
 
 func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9722,7 +9807,7 @@ func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFaultsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{116}
+	return file_fermata_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ReadFaultsRequest) GetFence() *Fence {
@@ -9755,7 +9840,7 @@ type ReadFaultsReply struct {
 
 func (x *ReadFaultsReply) Reset() {
 	*x = ReadFaultsReply{}
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9767,7 +9852,7 @@ func (x *ReadFaultsReply) String() string {
 func (*ReadFaultsReply) ProtoMessage() {}
 
 func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9780,7 +9865,7 @@ func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsReply.ProtoReflect.Descriptor instead.
 func (*ReadFaultsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{117}
+	return file_fermata_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ReadFaultsReply) GetFaults() []*FaultState {
@@ -9830,7 +9915,7 @@ type GuestSpec struct {
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9842,7 +9927,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9855,7 +9940,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{118}
+	return file_fermata_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -10060,7 +10145,7 @@ type CloudInit struct {
 
 func (x *CloudInit) Reset() {
 	*x = CloudInit{}
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10072,7 +10157,7 @@ func (x *CloudInit) String() string {
 func (*CloudInit) ProtoMessage() {}
 
 func (x *CloudInit) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10085,7 +10170,7 @@ func (x *CloudInit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloudInit.ProtoReflect.Descriptor instead.
 func (*CloudInit) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{119}
+	return file_fermata_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *CloudInit) GetUser() string {
@@ -10129,7 +10214,7 @@ type Topology struct {
 
 func (x *Topology) Reset() {
 	*x = Topology{}
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10141,7 +10226,7 @@ func (x *Topology) String() string {
 func (*Topology) ProtoMessage() {}
 
 func (x *Topology) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10154,7 +10239,7 @@ func (x *Topology) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topology.ProtoReflect.Descriptor instead.
 func (*Topology) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{120}
+	return file_fermata_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *Topology) GetSockets() uint32 {
@@ -10197,7 +10282,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10209,7 +10294,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10222,7 +10307,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{121}
+	return file_fermata_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *User) GetUid() uint32 {
@@ -10260,7 +10345,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10272,7 +10357,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10285,7 +10370,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{122}
+	return file_fermata_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -10334,7 +10419,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10346,7 +10431,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10359,7 +10444,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{123}
+	return file_fermata_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -10412,7 +10497,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10424,7 +10509,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10437,7 +10522,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{124}
+	return file_fermata_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -10540,13 +10625,15 @@ type NICSpec struct {
 	// bridge is set if the card is connected to a bridge of the node instead of the fabric. It is
 	// the bridge's name in the agent's configuration.
 	Bridge        string `protobuf:"bytes,5,opt,name=bridge,proto3" json:"bridge,omitempty"`
+	Kernel        bool   `protobuf:"varint,6,opt,name=kernel,proto3" json:"kernel,omitempty"` // its network has the transport kernel; see NodeInfo.kernel_network
+	Queues        uint32 `protobuf:"varint,7,opt,name=queues,proto3" json:"queues,omitempty"` // pairs of queues of such a card, at most 16; 0: one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10558,7 +10645,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10571,7 +10658,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{125}
+	return file_fermata_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *NICSpec) GetName() string {
@@ -10609,6 +10696,20 @@ func (x *NICSpec) GetBridge() string {
 	return ""
 }
 
+func (x *NICSpec) GetKernel() bool {
+	if x != nil {
+		return x.Kernel
+	}
+	return false
+}
+
+func (x *NICSpec) GetQueues() uint32 {
+	if x != nil {
+		return x.Queues
+	}
+	return 0
+}
+
 // Peer is another node that holds guests of the same cluster.
 type Peer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10617,13 +10718,14 @@ type Peer struct {
 	// cards lists the NICs of the node's guests on the fabric. The switch binds their addresses to
 	// the node. If the list is empty, it learns the addresses instead.
 	Cards         []*PeerCard `protobuf:"bytes,3,rep,name=cards,proto3" json:"cards,omitempty"`
+	KernelAddress string      `protobuf:"bytes,4,opt,name=kernel_address,json=kernelAddress,proto3" json:"kernel_address,omitempty"` // KernelNetwork.address of the node, if it has one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10635,7 +10737,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10648,7 +10750,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{126}
+	return file_fermata_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *Peer) GetNode() string {
@@ -10672,6 +10774,13 @@ func (x *Peer) GetCards() []*PeerCard {
 	return nil
 }
 
+func (x *Peer) GetKernelAddress() string {
+	if x != nil {
+		return x.KernelAddress
+	}
+	return ""
+}
+
 // PeerCard is a NIC of a guest on another node.
 type PeerCard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10683,7 +10792,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10695,7 +10804,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10708,7 +10817,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{127}
+	return file_fermata_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -10758,7 +10867,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10770,7 +10879,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10783,7 +10892,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{128}
+	return file_fermata_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -10920,7 +11029,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10932,7 +11041,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10945,7 +11054,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{129}
+	return file_fermata_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -10980,7 +11089,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10992,7 +11101,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11005,7 +11114,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{130}
+	return file_fermata_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -11049,7 +11158,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11061,7 +11170,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11074,7 +11183,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{131}
+	return file_fermata_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -11160,7 +11269,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11172,7 +11281,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11185,7 +11294,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{132}
+	return file_fermata_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -11219,7 +11328,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11231,7 +11340,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11244,7 +11353,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{133}
+	return file_fermata_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -11270,7 +11379,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11282,7 +11391,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11295,7 +11404,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{134}
+	return file_fermata_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -11315,7 +11424,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11327,7 +11436,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11340,7 +11449,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{135}
+	return file_fermata_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -11366,7 +11475,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11378,7 +11487,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11391,7 +11500,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{136}
+	return file_fermata_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -11411,7 +11520,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11423,7 +11532,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11436,7 +11545,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{137}
+	return file_fermata_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -11461,7 +11570,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11473,7 +11582,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11486,7 +11595,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{138}
+	return file_fermata_proto_rawDescGZIP(), []int{139}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -11501,7 +11610,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11513,7 +11622,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11526,7 +11635,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{139}
+	return file_fermata_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -11581,7 +11690,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11593,7 +11702,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11606,7 +11715,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{140}
+	return file_fermata_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -11732,7 +11841,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11744,7 +11853,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11757,7 +11866,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{141}
+	return file_fermata_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *PrepareRoundReply) GetPreparing() bool {
@@ -11794,7 +11903,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11806,7 +11915,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11819,7 +11928,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{142}
+	return file_fermata_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -11851,7 +11960,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11863,7 +11972,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11876,7 +11985,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{143}
+	return file_fermata_proto_rawDescGZIP(), []int{144}
 }
 
 type PersistRoundRequest struct {
@@ -11888,7 +11997,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11900,7 +12009,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11913,7 +12022,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{144}
+	return file_fermata_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -11934,7 +12043,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11946,7 +12055,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11959,7 +12068,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{145}
+	return file_fermata_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -11997,14 +12106,17 @@ type NodeImage struct {
 	Crowded        bool                   `protobuf:"varint,9,opt,name=crowded,proto3" json:"crowded,omitempty"`                      // the node or its partner asks for a drain, to make room
 	// witnesses are a few of packs. With them, the node says that it has protected and seen all packs, on a file system
 	// without stale caches. The coordinator then checks only these before it commits.
-	Witnesses     []string `protobuf:"bytes,10,rep,name=witnesses,proto3" json:"witnesses,omitempty"`
+	Witnesses []string `protobuf:"bytes,10,rep,name=witnesses,proto3" json:"witnesses,omitempty"`
+	// frames_missing were sent to the node's guests with the transport kernel, since the previous cut, and had not
+	// arrived at this one. They are in no image.
+	FramesMissing uint64 `protobuf:"varint,11,opt,name=frames_missing,json=framesMissing,proto3" json:"frames_missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12016,7 +12128,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12029,7 +12141,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{146}
+	return file_fermata_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -12102,6 +12214,13 @@ func (x *NodeImage) GetWitnesses() []string {
 	return nil
 }
 
+func (x *NodeImage) GetFramesMissing() uint64 {
+	if x != nil {
+		return x.FramesMissing
+	}
+	return 0
+}
+
 type GuestImage struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Guest   string                 `protobuf:"bytes,1,opt,name=guest,proto3" json:"guest,omitempty"`
@@ -12126,7 +12245,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12138,7 +12257,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12151,7 +12270,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{147}
+	return file_fermata_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -12231,7 +12350,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12243,7 +12362,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12256,7 +12375,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{148}
+	return file_fermata_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -12309,7 +12428,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12321,7 +12440,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12334,7 +12453,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{149}
+	return file_fermata_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -12389,7 +12508,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12401,7 +12520,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12414,7 +12533,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{150}
+	return file_fermata_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -12439,7 +12558,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[151]
+	mi := &file_fermata_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12451,7 +12570,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[151]
+	mi := &file_fermata_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12464,7 +12583,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{151}
+	return file_fermata_proto_rawDescGZIP(), []int{152}
 }
 
 type StayRoundRequest struct {
@@ -12480,7 +12599,7 @@ type StayRoundRequest struct {
 
 func (x *StayRoundRequest) Reset() {
 	*x = StayRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[152]
+	mi := &file_fermata_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12492,7 +12611,7 @@ func (x *StayRoundRequest) String() string {
 func (*StayRoundRequest) ProtoMessage() {}
 
 func (x *StayRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[152]
+	mi := &file_fermata_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12505,7 +12624,7 @@ func (x *StayRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StayRoundRequest.ProtoReflect.Descriptor instead.
 func (*StayRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{152}
+	return file_fermata_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *StayRoundRequest) GetRound() *Round {
@@ -12541,7 +12660,7 @@ type StayRoundReply struct {
 
 func (x *StayRoundReply) Reset() {
 	*x = StayRoundReply{}
-	mi := &file_fermata_proto_msgTypes[153]
+	mi := &file_fermata_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12553,7 +12672,7 @@ func (x *StayRoundReply) String() string {
 func (*StayRoundReply) ProtoMessage() {}
 
 func (x *StayRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[153]
+	mi := &file_fermata_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12566,7 +12685,7 @@ func (x *StayRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StayRoundReply.ProtoReflect.Descriptor instead.
 func (*StayRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{153}
+	return file_fermata_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *StayRoundReply) GetPaused() bool {
@@ -12599,7 +12718,7 @@ type DrainCheckpointRequest struct {
 
 func (x *DrainCheckpointRequest) Reset() {
 	*x = DrainCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[154]
+	mi := &file_fermata_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12611,7 +12730,7 @@ func (x *DrainCheckpointRequest) String() string {
 func (*DrainCheckpointRequest) ProtoMessage() {}
 
 func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[154]
+	mi := &file_fermata_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12624,7 +12743,7 @@ func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DrainCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{154}
+	return file_fermata_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *DrainCheckpointRequest) GetCluster() string {
@@ -12652,7 +12771,7 @@ type TierStatus struct {
 
 func (x *TierStatus) Reset() {
 	*x = TierStatus{}
-	mi := &file_fermata_proto_msgTypes[155]
+	mi := &file_fermata_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12664,7 +12783,7 @@ func (x *TierStatus) String() string {
 func (*TierStatus) ProtoMessage() {}
 
 func (x *TierStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[155]
+	mi := &file_fermata_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12677,7 +12796,7 @@ func (x *TierStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStatus.ProtoReflect.Descriptor instead.
 func (*TierStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{155}
+	return file_fermata_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *TierStatus) GetNewestId() string {
@@ -12758,7 +12877,7 @@ type NodeTier struct {
 
 func (x *NodeTier) Reset() {
 	*x = NodeTier{}
-	mi := &file_fermata_proto_msgTypes[156]
+	mi := &file_fermata_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12770,7 +12889,7 @@ func (x *NodeTier) String() string {
 func (*NodeTier) ProtoMessage() {}
 
 func (x *NodeTier) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[156]
+	mi := &file_fermata_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12783,7 +12902,7 @@ func (x *NodeTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTier.ProtoReflect.Descriptor instead.
 func (*NodeTier) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{156}
+	return file_fermata_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *NodeTier) GetDir() string {
@@ -12840,7 +12959,7 @@ type TierKeep struct {
 
 func (x *TierKeep) Reset() {
 	*x = TierKeep{}
-	mi := &file_fermata_proto_msgTypes[157]
+	mi := &file_fermata_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12852,7 +12971,7 @@ func (x *TierKeep) String() string {
 func (*TierKeep) ProtoMessage() {}
 
 func (x *TierKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[157]
+	mi := &file_fermata_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12865,7 +12984,7 @@ func (x *TierKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierKeep.ProtoReflect.Descriptor instead.
 func (*TierKeep) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{157}
+	return file_fermata_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *TierKeep) GetCluster() string {
@@ -12903,7 +13022,7 @@ type TransientRound struct {
 
 func (x *TransientRound) Reset() {
 	*x = TransientRound{}
-	mi := &file_fermata_proto_msgTypes[158]
+	mi := &file_fermata_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12915,7 +13034,7 @@ func (x *TransientRound) String() string {
 func (*TransientRound) ProtoMessage() {}
 
 func (x *TransientRound) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[158]
+	mi := &file_fermata_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12928,7 +13047,7 @@ func (x *TransientRound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientRound.ProtoReflect.Descriptor instead.
 func (*TransientRound) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{158}
+	return file_fermata_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *TransientRound) GetBegunUnixNs() int64 {
@@ -12978,7 +13097,7 @@ type TransientID struct {
 
 func (x *TransientID) Reset() {
 	*x = TransientID{}
-	mi := &file_fermata_proto_msgTypes[159]
+	mi := &file_fermata_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12990,7 +13109,7 @@ func (x *TransientID) String() string {
 func (*TransientID) ProtoMessage() {}
 
 func (x *TransientID) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[159]
+	mi := &file_fermata_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13003,7 +13122,7 @@ func (x *TransientID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientID.ProtoReflect.Descriptor instead.
 func (*TransientID) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{159}
+	return file_fermata_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *TransientID) GetCluster() string {
@@ -13037,7 +13156,7 @@ type TierHolder struct {
 
 func (x *TierHolder) Reset() {
 	*x = TierHolder{}
-	mi := &file_fermata_proto_msgTypes[160]
+	mi := &file_fermata_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13049,7 +13168,7 @@ func (x *TierHolder) String() string {
 func (*TierHolder) ProtoMessage() {}
 
 func (x *TierHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[160]
+	mi := &file_fermata_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13062,7 +13181,7 @@ func (x *TierHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierHolder.ProtoReflect.Descriptor instead.
 func (*TierHolder) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{160}
+	return file_fermata_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *TierHolder) GetNode() string {
@@ -13092,7 +13211,7 @@ type TierPart struct {
 
 func (x *TierPart) Reset() {
 	*x = TierPart{}
-	mi := &file_fermata_proto_msgTypes[161]
+	mi := &file_fermata_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13104,7 +13223,7 @@ func (x *TierPart) String() string {
 func (*TierPart) ProtoMessage() {}
 
 func (x *TierPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[161]
+	mi := &file_fermata_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13117,7 +13236,7 @@ func (x *TierPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPart.ProtoReflect.Descriptor instead.
 func (*TierPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{161}
+	return file_fermata_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *TierPart) GetId() *TransientID {
@@ -13159,7 +13278,7 @@ type TierPack struct {
 
 func (x *TierPack) Reset() {
 	*x = TierPack{}
-	mi := &file_fermata_proto_msgTypes[162]
+	mi := &file_fermata_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13171,7 +13290,7 @@ func (x *TierPack) String() string {
 func (*TierPack) ProtoMessage() {}
 
 func (x *TierPack) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[162]
+	mi := &file_fermata_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13184,7 +13303,7 @@ func (x *TierPack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPack.ProtoReflect.Descriptor instead.
 func (*TierPack) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{162}
+	return file_fermata_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *TierPack) GetId() []byte {
@@ -13217,7 +13336,7 @@ type ListPartsReply struct {
 
 func (x *ListPartsReply) Reset() {
 	*x = ListPartsReply{}
-	mi := &file_fermata_proto_msgTypes[163]
+	mi := &file_fermata_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13229,7 +13348,7 @@ func (x *ListPartsReply) String() string {
 func (*ListPartsReply) ProtoMessage() {}
 
 func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[163]
+	mi := &file_fermata_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13242,7 +13361,7 @@ func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPartsReply.ProtoReflect.Descriptor instead.
 func (*ListPartsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{163}
+	return file_fermata_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *ListPartsReply) GetParts() []*ListedPart {
@@ -13262,7 +13381,7 @@ type ListedPart struct {
 
 func (x *ListedPart) Reset() {
 	*x = ListedPart{}
-	mi := &file_fermata_proto_msgTypes[164]
+	mi := &file_fermata_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13274,7 +13393,7 @@ func (x *ListedPart) String() string {
 func (*ListedPart) ProtoMessage() {}
 
 func (x *ListedPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[164]
+	mi := &file_fermata_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13287,7 +13406,7 @@ func (x *ListedPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedPart.ProtoReflect.Descriptor instead.
 func (*ListedPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{164}
+	return file_fermata_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *ListedPart) GetPart() *TierPart {
@@ -13315,7 +13434,7 @@ type HeldPart struct {
 
 func (x *HeldPart) Reset() {
 	*x = HeldPart{}
-	mi := &file_fermata_proto_msgTypes[165]
+	mi := &file_fermata_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13327,7 +13446,7 @@ func (x *HeldPart) String() string {
 func (*HeldPart) ProtoMessage() {}
 
 func (x *HeldPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[165]
+	mi := &file_fermata_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13340,7 +13459,7 @@ func (x *HeldPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldPart.ProtoReflect.Descriptor instead.
 func (*HeldPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{165}
+	return file_fermata_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *HeldPart) GetPart() *TierPart {
@@ -13366,7 +13485,7 @@ type StagePartsRequest struct {
 
 func (x *StagePartsRequest) Reset() {
 	*x = StagePartsRequest{}
-	mi := &file_fermata_proto_msgTypes[166]
+	mi := &file_fermata_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13378,7 +13497,7 @@ func (x *StagePartsRequest) String() string {
 func (*StagePartsRequest) ProtoMessage() {}
 
 func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[166]
+	mi := &file_fermata_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13391,7 +13510,7 @@ func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StagePartsRequest.ProtoReflect.Descriptor instead.
 func (*StagePartsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{166}
+	return file_fermata_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *StagePartsRequest) GetParts() []*HeldPart {
@@ -13412,7 +13531,7 @@ type DrainPartRequest struct {
 
 func (x *DrainPartRequest) Reset() {
 	*x = DrainPartRequest{}
-	mi := &file_fermata_proto_msgTypes[167]
+	mi := &file_fermata_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13424,7 +13543,7 @@ func (x *DrainPartRequest) String() string {
 func (*DrainPartRequest) ProtoMessage() {}
 
 func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[167]
+	mi := &file_fermata_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13437,7 +13556,7 @@ func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainPartRequest.ProtoReflect.Descriptor instead.
 func (*DrainPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{167}
+	return file_fermata_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *DrainPartRequest) GetPart() *HeldPart {
@@ -13469,7 +13588,7 @@ type TrimTierReply struct {
 
 func (x *TrimTierReply) Reset() {
 	*x = TrimTierReply{}
-	mi := &file_fermata_proto_msgTypes[168]
+	mi := &file_fermata_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13481,7 +13600,7 @@ func (x *TrimTierReply) String() string {
 func (*TrimTierReply) ProtoMessage() {}
 
 func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[168]
+	mi := &file_fermata_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13494,7 +13613,7 @@ func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimTierReply.ProtoReflect.Descriptor instead.
 func (*TrimTierReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{168}
+	return file_fermata_proto_rawDescGZIP(), []int{169}
 }
 
 type KeepPartRequest struct {
@@ -13508,7 +13627,7 @@ type KeepPartRequest struct {
 
 func (x *KeepPartRequest) Reset() {
 	*x = KeepPartRequest{}
-	mi := &file_fermata_proto_msgTypes[169]
+	mi := &file_fermata_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13520,7 +13639,7 @@ func (x *KeepPartRequest) String() string {
 func (*KeepPartRequest) ProtoMessage() {}
 
 func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[169]
+	mi := &file_fermata_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13533,7 +13652,7 @@ func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartRequest.ProtoReflect.Descriptor instead.
 func (*KeepPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{169}
+	return file_fermata_proto_rawDescGZIP(), []int{170}
 }
 
 func (x *KeepPartRequest) GetPart() *TierPart {
@@ -13568,7 +13687,7 @@ type KeepPartReply struct {
 
 func (x *KeepPartReply) Reset() {
 	*x = KeepPartReply{}
-	mi := &file_fermata_proto_msgTypes[170]
+	mi := &file_fermata_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13580,7 +13699,7 @@ func (x *KeepPartReply) String() string {
 func (*KeepPartReply) ProtoMessage() {}
 
 func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[170]
+	mi := &file_fermata_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13593,7 +13712,7 @@ func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartReply.ProtoReflect.Descriptor instead.
 func (*KeepPartReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{170}
+	return file_fermata_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *KeepPartReply) GetMissing() [][]byte {
@@ -13620,7 +13739,7 @@ type PackChunk struct {
 
 func (x *PackChunk) Reset() {
 	*x = PackChunk{}
-	mi := &file_fermata_proto_msgTypes[171]
+	mi := &file_fermata_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13632,7 +13751,7 @@ func (x *PackChunk) String() string {
 func (*PackChunk) ProtoMessage() {}
 
 func (x *PackChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[171]
+	mi := &file_fermata_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13645,7 +13764,7 @@ func (x *PackChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackChunk.ProtoReflect.Descriptor instead.
 func (*PackChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{171}
+	return file_fermata_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *PackChunk) GetPack() []byte {
@@ -13672,7 +13791,7 @@ type LookAheadRequest struct {
 
 func (x *LookAheadRequest) Reset() {
 	*x = LookAheadRequest{}
-	mi := &file_fermata_proto_msgTypes[172]
+	mi := &file_fermata_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13684,7 +13803,7 @@ func (x *LookAheadRequest) String() string {
 func (*LookAheadRequest) ProtoMessage() {}
 
 func (x *LookAheadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[172]
+	mi := &file_fermata_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13697,7 +13816,7 @@ func (x *LookAheadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookAheadRequest.ProtoReflect.Descriptor instead.
 func (*LookAheadRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{172}
+	return file_fermata_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *LookAheadRequest) GetCluster() string {
@@ -13725,7 +13844,7 @@ type StoreAheadRequest struct {
 
 func (x *StoreAheadRequest) Reset() {
 	*x = StoreAheadRequest{}
-	mi := &file_fermata_proto_msgTypes[173]
+	mi := &file_fermata_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13737,7 +13856,7 @@ func (x *StoreAheadRequest) String() string {
 func (*StoreAheadRequest) ProtoMessage() {}
 
 func (x *StoreAheadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[173]
+	mi := &file_fermata_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13750,7 +13869,7 @@ func (x *StoreAheadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreAheadRequest.ProtoReflect.Descriptor instead.
 func (*StoreAheadRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{173}
+	return file_fermata_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *StoreAheadRequest) GetCluster() string {
@@ -13783,7 +13902,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_fermata_proto_msgTypes[174]
+	mi := &file_fermata_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13795,7 +13914,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[174]
+	mi := &file_fermata_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13808,7 +13927,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{174}
+	return file_fermata_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *Backlog) GetBytes() uint64 {
@@ -14327,7 +14446,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\flast_unix_ns\x18\x02 \x01(\x03R\n" +
 	"lastUnixNs\x12\x1d\n" +
 	"\n" +
-	"last_cause\x18\x03 \x01(\tR\tlastCause\"\xf8\x04\n" +
+	"last_cause\x18\x03 \x01(\tR\tlastCause\"\xbb\x05\n" +
 	"\tNICStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x10\n" +
@@ -14345,7 +14464,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05drops\x18\v \x03(\v2 .fermata.v1.NICStatus.DropsEntryR\x05drops\x12%\n" +
 	"\x0eframes_spoofed\x18\f \x01(\x04R\rframesSpoofed\x12\x18\n" +
 	"\aaddress\x18\r \x01(\tR\aaddress\x12?\n" +
-	"\brefusals\x18\x0e \x03(\v2#.fermata.v1.NICStatus.RefusalsEntryR\brefusals\x1a8\n" +
+	"\brefusals\x18\x0e \x03(\v2#.fermata.v1.NICStatus.RefusalsEntryR\brefusals\x12\x16\n" +
+	"\x06kernel\x18\x0f \x01(\bR\x06kernel\x12)\n" +
+	"\x10frames_reordered\x18\x10 \x01(\x04R\x0fframesReordered\x1a8\n" +
 	"\n" +
 	"DropsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -14506,7 +14627,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06Damage\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +
-	"\x06guests\x18\x03 \x03(\tR\x06guests\"\x94\n" +
+	"\x06guests\x18\x03 \x03(\tR\x06guests\"\xd6\n" +
 	"\n" +
 	"\bNodeInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
@@ -14542,13 +14663,18 @@ const file_fermata_proto_rawDesc = "" +
 	"\bjob_cpus\x18\x1d \x03(\v2!.fermata.v1.NodeInfo.JobCpusEntryR\ajobCpus\x12!\n" +
 	"\fnewest_round\x18( \x01(\x04R\vnewestRound\x12\x1d\n" +
 	"\n" +
-	"cpu_vendor\x18< \x01(\tR\tcpuVendor\x1aA\n" +
+	"cpu_vendor\x18< \x01(\tR\tcpuVendor\x12@\n" +
+	"\x0ekernel_network\x18= \x01(\v2\x19.fermata.v1.KernelNetworkR\rkernelNetwork\x1aA\n" +
 	"\x13JobMemoryBytesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a:\n" +
 	"\fJobCpusEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xa5\x01\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"O\n" +
+	"\rKernelNetwork\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x12\n" +
+	"\x04port\x18\x02 \x01(\rR\x04port\x12\x10\n" +
+	"\x03mtu\x18\x03 \x01(\rR\x03mtu\"\xa5\x01\n" +
 	"\vQEMUSupport\x12#\n" +
 	"\rmachine_types\x18\x01 \x03(\tR\fmachineTypes\x12\x1d\n" +
 	"\n" +
@@ -14746,17 +14872,20 @@ const file_fermata_proto_rawDesc = "" +
 	" \x01(\x04R\tsizeBytes\x12\x10\n" +
 	"\x03bus\x18\v \x01(\tR\x03bus\x12\x14\n" +
 	"\x05cdrom\x18\f \x01(\bR\x05cdrom\x12\x19\n" +
-	"\bno_flush\x18\r \x01(\bR\anoFlush\"s\n" +
+	"\bno_flush\x18\r \x01(\bR\anoFlush\"\xa3\x01\n" +
 	"\aNICSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x10\n" +
 	"\x03mac\x18\x03 \x01(\tR\x03mac\x12\x10\n" +
 	"\x03mtu\x18\x04 \x01(\rR\x03mtu\x12\x16\n" +
-	"\x06bridge\x18\x05 \x01(\tR\x06bridge\"m\n" +
+	"\x06bridge\x18\x05 \x01(\tR\x06bridge\x12\x16\n" +
+	"\x06kernel\x18\x06 \x01(\bR\x06kernel\x12\x16\n" +
+	"\x06queues\x18\a \x01(\rR\x06queues\"\x94\x01\n" +
 	"\x04Peer\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12%\n" +
 	"\x0efabric_address\x18\x02 \x01(\tR\rfabricAddress\x12*\n" +
-	"\x05cards\x18\x03 \x03(\v2\x14.fermata.v1.PeerCardR\x05cards\"6\n" +
+	"\x05cards\x18\x03 \x03(\v2\x14.fermata.v1.PeerCardR\x05cards\x12%\n" +
+	"\x0ekernel_address\x18\x04 \x01(\tR\rkernelAddress\"6\n" +
 	"\bPeerCard\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x10\n" +
 	"\x03mac\x18\x02 \x01(\fR\x03mac\"\xa7\x05\n" +
@@ -14867,7 +14996,7 @@ const file_fermata_proto_rawDesc = "" +
 	"done_bytes\x18\x01 \x01(\x04R\tdoneBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x02 \x01(\x04R\n" +
 	"totalBytes\x12+\n" +
-	"\x05image\x18\x03 \x01(\v2\x15.fermata.v1.NodeImageR\x05image\"\xdf\x02\n" +
+	"\x05image\x18\x03 \x01(\v2\x15.fermata.v1.NodeImageR\x05image\"\x86\x03\n" +
 	"\tNodeImage\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12.\n" +
 	"\x06guests\x18\x02 \x03(\v2\x16.fermata.v1.GuestImageR\x06guests\x12\x14\n" +
@@ -14880,7 +15009,8 @@ const file_fermata_proto_rawDesc = "" +
 	"tier_bytes\x18\b \x01(\x04R\ttierBytes\x12\x18\n" +
 	"\acrowded\x18\t \x01(\bR\acrowded\x12\x1c\n" +
 	"\twitnesses\x18\n" +
-	" \x03(\tR\twitnesses\"\xf5\x02\n" +
+	" \x03(\tR\twitnesses\x12%\n" +
+	"\x0eframes_missing\x18\v \x01(\x04R\rframesMissing\"\xf5\x02\n" +
 	"\n" +
 	"GuestImage\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x18\n" +
@@ -15177,7 +15307,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 186)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 187)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(MemoryLoading)(0),              // 1: fermata.v1.MemoryLoading
@@ -15286,95 +15416,96 @@ var file_fermata_proto_goTypes = []any{
 	(*VerifyReport)(nil),            // 104: fermata.v1.VerifyReport
 	(*Damage)(nil),                  // 105: fermata.v1.Damage
 	(*NodeInfo)(nil),                // 106: fermata.v1.NodeInfo
-	(*QEMUSupport)(nil),             // 107: fermata.v1.QEMUSupport
-	(*Processor)(nil),               // 108: fermata.v1.Processor
-	(*ProcessorModel)(nil),          // 109: fermata.v1.ProcessorModel
-	(*Uplink)(nil),                  // 110: fermata.v1.Uplink
-	(*Gateway)(nil),                 // 111: fermata.v1.Gateway
-	(*GatewayHost)(nil),             // 112: fermata.v1.GatewayHost
-	(*GatewayForward)(nil),          // 113: fermata.v1.GatewayForward
-	(*UplinkStatus)(nil),            // 114: fermata.v1.UplinkStatus
-	(*LeaveRequest)(nil),            // 115: fermata.v1.LeaveRequest
-	(*ReturnRequest)(nil),           // 116: fermata.v1.ReturnRequest
-	(*ReturnReply)(nil),             // 117: fermata.v1.ReturnReply
-	(*RegisterRequest)(nil),         // 118: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 119: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 120: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 121: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 122: fermata.v1.DescribeRequest
-	(*BeginFaultRequest)(nil),       // 123: fermata.v1.BeginFaultRequest
-	(*GuestCard)(nil),               // 124: fermata.v1.GuestCard
-	(*FaultState)(nil),              // 125: fermata.v1.FaultState
-	(*ReadFaultsRequest)(nil),       // 126: fermata.v1.ReadFaultsRequest
-	(*ReadFaultsReply)(nil),         // 127: fermata.v1.ReadFaultsReply
-	(*GuestSpec)(nil),               // 128: fermata.v1.GuestSpec
-	(*CloudInit)(nil),               // 129: fermata.v1.CloudInit
-	(*Topology)(nil),                // 130: fermata.v1.Topology
-	(*User)(nil),                    // 131: fermata.v1.User
-	(*GuestHooks)(nil),              // 132: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 133: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 134: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 135: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 136: fermata.v1.Peer
-	(*PeerCard)(nil),                // 137: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 138: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 139: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 140: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 141: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 142: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 143: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 144: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 145: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 146: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 147: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 148: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 149: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 150: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 151: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 152: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 153: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 154: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 155: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 156: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 157: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 158: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 159: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 160: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 161: fermata.v1.FinishRoundReply
-	(*StayRoundRequest)(nil),        // 162: fermata.v1.StayRoundRequest
-	(*StayRoundReply)(nil),          // 163: fermata.v1.StayRoundReply
-	(*DrainCheckpointRequest)(nil),  // 164: fermata.v1.DrainCheckpointRequest
-	(*TierStatus)(nil),              // 165: fermata.v1.TierStatus
-	(*NodeTier)(nil),                // 166: fermata.v1.NodeTier
-	(*TierKeep)(nil),                // 167: fermata.v1.TierKeep
-	(*TransientRound)(nil),          // 168: fermata.v1.TransientRound
-	(*TransientID)(nil),             // 169: fermata.v1.TransientID
-	(*TierHolder)(nil),              // 170: fermata.v1.TierHolder
-	(*TierPart)(nil),                // 171: fermata.v1.TierPart
-	(*TierPack)(nil),                // 172: fermata.v1.TierPack
-	(*ListPartsReply)(nil),          // 173: fermata.v1.ListPartsReply
-	(*ListedPart)(nil),              // 174: fermata.v1.ListedPart
-	(*HeldPart)(nil),                // 175: fermata.v1.HeldPart
-	(*StagePartsRequest)(nil),       // 176: fermata.v1.StagePartsRequest
-	(*DrainPartRequest)(nil),        // 177: fermata.v1.DrainPartRequest
-	(*TrimTierReply)(nil),           // 178: fermata.v1.TrimTierReply
-	(*KeepPartRequest)(nil),         // 179: fermata.v1.KeepPartRequest
-	(*KeepPartReply)(nil),           // 180: fermata.v1.KeepPartReply
-	(*PackChunk)(nil),               // 181: fermata.v1.PackChunk
-	(*LookAheadRequest)(nil),        // 182: fermata.v1.LookAheadRequest
-	(*StoreAheadRequest)(nil),       // 183: fermata.v1.StoreAheadRequest
-	(*Backlog)(nil),                 // 184: fermata.v1.Backlog
-	nil,                             // 185: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 186: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 187: fermata.v1.BranchRequest.OnEntry
-	nil,                             // 188: fermata.v1.Injection.GuestHitsEntry
-	nil,                             // 189: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 190: fermata.v1.NICStatus.RefusalsEntry
-	nil,                             // 191: fermata.v1.NodeInfo.JobMemoryBytesEntry
-	nil,                             // 192: fermata.v1.NodeInfo.JobCpusEntry
-	nil,                             // 193: fermata.v1.FaultState.GuestHitsEntry
-	nil,                             // 194: fermata.v1.TierStatus.PartnersEntry
-	nil,                             // 195: fermata.v1.NodeTier.NewestEntry
+	(*KernelNetwork)(nil),           // 107: fermata.v1.KernelNetwork
+	(*QEMUSupport)(nil),             // 108: fermata.v1.QEMUSupport
+	(*Processor)(nil),               // 109: fermata.v1.Processor
+	(*ProcessorModel)(nil),          // 110: fermata.v1.ProcessorModel
+	(*Uplink)(nil),                  // 111: fermata.v1.Uplink
+	(*Gateway)(nil),                 // 112: fermata.v1.Gateway
+	(*GatewayHost)(nil),             // 113: fermata.v1.GatewayHost
+	(*GatewayForward)(nil),          // 114: fermata.v1.GatewayForward
+	(*UplinkStatus)(nil),            // 115: fermata.v1.UplinkStatus
+	(*LeaveRequest)(nil),            // 116: fermata.v1.LeaveRequest
+	(*ReturnRequest)(nil),           // 117: fermata.v1.ReturnRequest
+	(*ReturnReply)(nil),             // 118: fermata.v1.ReturnReply
+	(*RegisterRequest)(nil),         // 119: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 120: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 121: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 122: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 123: fermata.v1.DescribeRequest
+	(*BeginFaultRequest)(nil),       // 124: fermata.v1.BeginFaultRequest
+	(*GuestCard)(nil),               // 125: fermata.v1.GuestCard
+	(*FaultState)(nil),              // 126: fermata.v1.FaultState
+	(*ReadFaultsRequest)(nil),       // 127: fermata.v1.ReadFaultsRequest
+	(*ReadFaultsReply)(nil),         // 128: fermata.v1.ReadFaultsReply
+	(*GuestSpec)(nil),               // 129: fermata.v1.GuestSpec
+	(*CloudInit)(nil),               // 130: fermata.v1.CloudInit
+	(*Topology)(nil),                // 131: fermata.v1.Topology
+	(*User)(nil),                    // 132: fermata.v1.User
+	(*GuestHooks)(nil),              // 133: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 134: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 135: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 136: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 137: fermata.v1.Peer
+	(*PeerCard)(nil),                // 138: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 139: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 140: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 141: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 142: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 143: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 144: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 145: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 146: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 147: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 148: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 149: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 150: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 151: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 152: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 153: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 154: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 155: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 156: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 157: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 158: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 159: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 160: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 161: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 162: fermata.v1.FinishRoundReply
+	(*StayRoundRequest)(nil),        // 163: fermata.v1.StayRoundRequest
+	(*StayRoundReply)(nil),          // 164: fermata.v1.StayRoundReply
+	(*DrainCheckpointRequest)(nil),  // 165: fermata.v1.DrainCheckpointRequest
+	(*TierStatus)(nil),              // 166: fermata.v1.TierStatus
+	(*NodeTier)(nil),                // 167: fermata.v1.NodeTier
+	(*TierKeep)(nil),                // 168: fermata.v1.TierKeep
+	(*TransientRound)(nil),          // 169: fermata.v1.TransientRound
+	(*TransientID)(nil),             // 170: fermata.v1.TransientID
+	(*TierHolder)(nil),              // 171: fermata.v1.TierHolder
+	(*TierPart)(nil),                // 172: fermata.v1.TierPart
+	(*TierPack)(nil),                // 173: fermata.v1.TierPack
+	(*ListPartsReply)(nil),          // 174: fermata.v1.ListPartsReply
+	(*ListedPart)(nil),              // 175: fermata.v1.ListedPart
+	(*HeldPart)(nil),                // 176: fermata.v1.HeldPart
+	(*StagePartsRequest)(nil),       // 177: fermata.v1.StagePartsRequest
+	(*DrainPartRequest)(nil),        // 178: fermata.v1.DrainPartRequest
+	(*TrimTierReply)(nil),           // 179: fermata.v1.TrimTierReply
+	(*KeepPartRequest)(nil),         // 180: fermata.v1.KeepPartRequest
+	(*KeepPartReply)(nil),           // 181: fermata.v1.KeepPartReply
+	(*PackChunk)(nil),               // 182: fermata.v1.PackChunk
+	(*LookAheadRequest)(nil),        // 183: fermata.v1.LookAheadRequest
+	(*StoreAheadRequest)(nil),       // 184: fermata.v1.StoreAheadRequest
+	(*Backlog)(nil),                 // 185: fermata.v1.Backlog
+	nil,                             // 186: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 187: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 188: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 189: fermata.v1.Injection.GuestHitsEntry
+	nil,                             // 190: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 191: fermata.v1.NICStatus.RefusalsEntry
+	nil,                             // 192: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	nil,                             // 193: fermata.v1.NodeInfo.JobCpusEntry
+	nil,                             // 194: fermata.v1.FaultState.GuestHitsEntry
+	nil,                             // 195: fermata.v1.TierStatus.PartnersEntry
+	nil,                             // 196: fermata.v1.NodeTier.NewestEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	15,  // 0: fermata.v1.MeasureStorageReply.nodes:type_name -> fermata.v1.StorageProbe
@@ -15382,7 +15513,7 @@ var file_fermata_proto_depIdxs = []int32{
 	16,  // 2: fermata.v1.StorageProbe.metadata:type_name -> fermata.v1.MetadataTimes
 	20,  // 3: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
 	95,  // 4: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	185, // 5: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	186, // 5: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 6: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
 	33,  // 7: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
 	40,  // 8: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
@@ -15394,10 +15525,10 @@ var file_fermata_proto_depIdxs = []int32{
 	4,   // 14: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	3,   // 15: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
 	99,  // 16: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	186, // 17: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	187, // 17: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 18: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 19: fermata.v1.RestartRequest.memory:type_name -> fermata.v1.MemoryLoading
-	187, // 20: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	188, // 20: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
 	0,   // 21: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 22: fermata.v1.BranchRequest.memory:type_name -> fermata.v1.MemoryLoading
 	106, // 23: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
@@ -15408,10 +15539,10 @@ var file_fermata_proto_depIdxs = []int32{
 	5,   // 28: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
 	71,  // 29: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
 	81,  // 30: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
-	133, // 31: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
+	134, // 31: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
 	83,  // 32: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
 	84,  // 33: fermata.v1.Injection.links:type_name -> fermata.v1.Link
-	188, // 34: fermata.v1.Injection.guest_hits:type_name -> fermata.v1.Injection.GuestHitsEntry
+	189, // 34: fermata.v1.Injection.guest_hits:type_name -> fermata.v1.Injection.GuestHitsEntry
 	86,  // 35: fermata.v1.Injection.unflushed:type_name -> fermata.v1.DiskWrite
 	83,  // 36: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
 	85,  // 37: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
@@ -15423,20 +15554,20 @@ var file_fermata_proto_depIdxs = []int32{
 	62,  // 43: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
 	6,   // 44: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
 	96,  // 45: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	114, // 46: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	115, // 46: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
 	96,  // 47: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
 	42,  // 48: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
 	6,   // 49: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
 	45,  // 50: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
 	20,  // 51: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
-	165, // 52: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
+	166, // 52: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
 	7,   // 53: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
 	98,  // 54: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
 	8,   // 55: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
 	33,  // 56: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
 	97,  // 57: fermata.v1.GuestStatus.resets:type_name -> fermata.v1.GuestResets
-	189, // 58: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	190, // 59: fermata.v1.NICStatus.refusals:type_name -> fermata.v1.NICStatus.RefusalsEntry
+	190, // 58: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	191, // 59: fermata.v1.NICStatus.refusals:type_name -> fermata.v1.NICStatus.RefusalsEntry
 	100, // 60: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
 	3,   // 61: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
 	101, // 62: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
@@ -15446,247 +15577,248 @@ var file_fermata_proto_depIdxs = []int32{
 	101, // 66: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
 	105, // 67: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
 	96,  // 68: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	114, // 69: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	107, // 70: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	115, // 69: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	108, // 70: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
 	20,  // 71: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	191, // 72: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	166, // 73: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
-	192, // 74: fermata.v1.NodeInfo.job_cpus:type_name -> fermata.v1.NodeInfo.JobCpusEntry
-	108, // 75: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
-	109, // 76: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
-	9,   // 77: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	9,   // 78: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
-	112, // 79: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
-	113, // 80: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
-	110, // 81: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	106, // 82: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	121, // 83: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	67,  // 84: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
-	120, // 85: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	120, // 86: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	167, // 87: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
-	67,  // 88: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
-	121, // 89: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	121, // 90: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
-	83,  // 91: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
-	84,  // 92: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
-	124, // 93: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
-	85,  // 94: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
-	85,  // 95: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
-	193, // 96: fermata.v1.FaultState.guest_hits:type_name -> fermata.v1.FaultState.GuestHitsEntry
-	86,  // 97: fermata.v1.FaultState.unflushed:type_name -> fermata.v1.DiskWrite
-	121, // 98: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
-	125, // 99: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
-	134, // 100: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	135, // 101: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	133, // 102: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	132, // 103: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	20,  // 104: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	131, // 105: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	130, // 106: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	129, // 107: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
-	159, // 108: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	137, // 109: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	121, // 110: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	128, // 111: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	136, // 112: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	157, // 113: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	110, // 114: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	111, // 115: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
-	0,   // 116: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	2,   // 117: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	1,   // 118: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
-	138, // 119: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	142, // 120: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	34,  // 121: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
-	121, // 122: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	121, // 123: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	96,  // 124: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	121, // 125: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	121, // 126: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	149, // 127: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	4,   // 128: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	3,   // 129: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	168, // 130: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
-	149, // 131: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	149, // 132: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	156, // 133: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	157, // 134: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	100, // 135: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	159, // 136: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	133, // 137: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	158, // 138: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	142, // 139: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	149, // 140: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	149, // 141: fermata.v1.StayRoundRequest.round:type_name -> fermata.v1.Round
-	194, // 142: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
-	195, // 143: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
-	167, // 144: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
-	170, // 145: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
-	169, // 146: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
-	172, // 147: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
-	174, // 148: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
-	171, // 149: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
-	156, // 150: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
-	171, // 151: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
-	170, // 152: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
-	175, // 153: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
-	175, // 154: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
-	156, // 155: fermata.v1.DrainPartRequest.in_base:type_name -> fermata.v1.NodeImage
-	171, // 156: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
-	167, // 157: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
-	181, // 158: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
-	26,  // 159: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	27,  // 160: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	31,  // 161: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	32,  // 162: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	36,  // 163: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	37,  // 164: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	39,  // 165: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	43,  // 166: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	46,  // 167: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	46,  // 168: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	47,  // 169: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	49,  // 170: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	51,  // 171: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	29,  // 172: fermata.v1.Operator.GetImage:input_type -> fermata.v1.GetImageRequest
-	52,  // 173: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	53,  // 174: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	164, // 175: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
-	55,  // 176: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	56,  // 177: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	57,  // 178: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	59,  // 179: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	60,  // 180: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	61,  // 181: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	64,  // 182: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	66,  // 183: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
-	67,  // 184: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
-	68,  // 185: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	72,  // 186: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	74,  // 187: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	75,  // 188: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	76,  // 189: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	78,  // 190: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
-	91,  // 191: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	80,  // 192: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
-	87,  // 193: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
-	88,  // 194: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
-	89,  // 195: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
-	21,  // 196: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	22,  // 197: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	24,  // 198: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	18,  // 199: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
-	10,  // 200: fermata.v1.Operator.HoldBench:input_type -> fermata.v1.HoldBenchRequest
-	12,  // 201: fermata.v1.Operator.MeasureStorage:input_type -> fermata.v1.MeasureStorageRequest
-	118, // 202: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	115, // 203: fermata.v1.Registry.Leave:input_type -> fermata.v1.LeaveRequest
-	116, // 204: fermata.v1.Registry.Return:input_type -> fermata.v1.ReturnRequest
-	122, // 205: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	139, // 206: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	138, // 207: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	143, // 208: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	145, // 209: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	147, // 210: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	76,  // 211: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	78,  // 212: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
-	91,  // 213: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	80,  // 214: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
-	14,  // 215: fermata.v1.Node.ProbeStorage:input_type -> fermata.v1.ProbeStorageRequest
-	123, // 216: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
-	126, // 217: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
-	150, // 218: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	152, // 219: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	154, // 220: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	160, // 221: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	162, // 222: fermata.v1.Node.StayRound:input_type -> fermata.v1.StayRoundRequest
-	169, // 223: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
-	176, // 224: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
-	177, // 225: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
-	167, // 226: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
-	179, // 227: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
-	179, // 228: fermata.v1.Partner.StreamPart:input_type -> fermata.v1.KeepPartRequest
-	172, // 229: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
-	182, // 230: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
-	183, // 231: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
-	95,  // 232: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	28,  // 233: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	95,  // 234: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	94,  // 235: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	94,  // 236: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	38,  // 237: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	95,  // 238: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	95,  // 239: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	94,  // 240: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	71,  // 241: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	48,  // 242: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	50,  // 243: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	99,  // 244: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	30,  // 245: fermata.v1.Operator.GetImage:output_type -> fermata.v1.GetImageReply
-	94,  // 246: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	54,  // 247: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	94,  // 248: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
-	94,  // 249: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	94,  // 250: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	58,  // 251: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	106, // 252: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	106, // 253: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	94,  // 254: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	65,  // 255: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	67,  // 256: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
-	67,  // 257: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
-	69,  // 258: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	73,  // 259: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	71,  // 260: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	71,  // 261: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	77,  // 262: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	79,  // 263: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	92,  // 264: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	82,  // 265: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	85,  // 266: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
-	90,  // 267: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
-	90,  // 268: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
-	94,  // 269: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	23,  // 270: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	25,  // 271: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	19,  // 272: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
-	11,  // 273: fermata.v1.Operator.HoldBench:output_type -> fermata.v1.HoldBenchReply
-	13,  // 274: fermata.v1.Operator.MeasureStorage:output_type -> fermata.v1.MeasureStorageReply
-	119, // 275: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	94,  // 276: fermata.v1.Registry.Leave:output_type -> fermata.v1.Event
-	117, // 277: fermata.v1.Registry.Return:output_type -> fermata.v1.ReturnReply
-	106, // 278: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	140, // 279: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	141, // 280: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	144, // 281: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	146, // 282: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	148, // 283: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	77,  // 284: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	79,  // 285: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	92,  // 286: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	82,  // 287: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	15,  // 288: fermata.v1.Node.ProbeStorage:output_type -> fermata.v1.StorageProbe
-	125, // 289: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
-	127, // 290: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
-	151, // 291: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	153, // 292: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	155, // 293: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	161, // 294: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	163, // 295: fermata.v1.Node.StayRound:output_type -> fermata.v1.StayRoundReply
-	173, // 296: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
-	155, // 297: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
-	155, // 298: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
-	178, // 299: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
-	180, // 300: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
-	180, // 301: fermata.v1.Partner.StreamPart:output_type -> fermata.v1.KeepPartReply
-	181, // 302: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
-	184, // 303: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
-	184, // 304: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
-	232, // [232:305] is the sub-list for method output_type
-	159, // [159:232] is the sub-list for method input_type
-	159, // [159:159] is the sub-list for extension type_name
-	159, // [159:159] is the sub-list for extension extendee
-	0,   // [0:159] is the sub-list for field type_name
+	192, // 72: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	167, // 73: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
+	193, // 74: fermata.v1.NodeInfo.job_cpus:type_name -> fermata.v1.NodeInfo.JobCpusEntry
+	107, // 75: fermata.v1.NodeInfo.kernel_network:type_name -> fermata.v1.KernelNetwork
+	109, // 76: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	110, // 77: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	9,   // 78: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	9,   // 79: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
+	113, // 80: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
+	114, // 81: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
+	111, // 82: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	106, // 83: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	122, // 84: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	67,  // 85: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
+	121, // 86: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	121, // 87: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	168, // 88: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
+	67,  // 89: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
+	122, // 90: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	122, // 91: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
+	83,  // 92: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
+	84,  // 93: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
+	125, // 94: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
+	85,  // 95: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
+	85,  // 96: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
+	194, // 97: fermata.v1.FaultState.guest_hits:type_name -> fermata.v1.FaultState.GuestHitsEntry
+	86,  // 98: fermata.v1.FaultState.unflushed:type_name -> fermata.v1.DiskWrite
+	122, // 99: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
+	126, // 100: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
+	135, // 101: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	136, // 102: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	134, // 103: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	133, // 104: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	20,  // 105: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	132, // 106: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	131, // 107: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	130, // 108: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
+	160, // 109: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	138, // 110: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	122, // 111: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	129, // 112: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	137, // 113: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	158, // 114: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	111, // 115: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	112, // 116: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	0,   // 117: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	2,   // 118: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	1,   // 119: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
+	139, // 120: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	143, // 121: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	34,  // 122: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
+	122, // 123: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	122, // 124: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	96,  // 125: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	122, // 126: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	122, // 127: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	150, // 128: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	4,   // 129: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	3,   // 130: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	169, // 131: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
+	150, // 132: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	150, // 133: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	157, // 134: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	158, // 135: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	100, // 136: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	160, // 137: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	134, // 138: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	159, // 139: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	143, // 140: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	150, // 141: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	150, // 142: fermata.v1.StayRoundRequest.round:type_name -> fermata.v1.Round
+	195, // 143: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
+	196, // 144: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
+	168, // 145: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
+	171, // 146: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
+	170, // 147: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
+	173, // 148: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
+	175, // 149: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
+	172, // 150: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
+	157, // 151: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
+	172, // 152: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
+	171, // 153: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
+	176, // 154: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
+	176, // 155: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
+	157, // 156: fermata.v1.DrainPartRequest.in_base:type_name -> fermata.v1.NodeImage
+	172, // 157: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
+	168, // 158: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
+	182, // 159: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
+	26,  // 160: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	27,  // 161: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	31,  // 162: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	32,  // 163: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	36,  // 164: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	37,  // 165: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	39,  // 166: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	43,  // 167: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	46,  // 168: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	46,  // 169: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	47,  // 170: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	49,  // 171: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	51,  // 172: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	29,  // 173: fermata.v1.Operator.GetImage:input_type -> fermata.v1.GetImageRequest
+	52,  // 174: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	53,  // 175: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	165, // 176: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
+	55,  // 177: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	56,  // 178: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	57,  // 179: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	59,  // 180: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	60,  // 181: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	61,  // 182: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	64,  // 183: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	66,  // 184: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
+	67,  // 185: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
+	68,  // 186: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	72,  // 187: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	74,  // 188: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	75,  // 189: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	76,  // 190: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	78,  // 191: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	91,  // 192: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	80,  // 193: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
+	87,  // 194: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
+	88,  // 195: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
+	89,  // 196: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
+	21,  // 197: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	22,  // 198: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	24,  // 199: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	18,  // 200: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
+	10,  // 201: fermata.v1.Operator.HoldBench:input_type -> fermata.v1.HoldBenchRequest
+	12,  // 202: fermata.v1.Operator.MeasureStorage:input_type -> fermata.v1.MeasureStorageRequest
+	119, // 203: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	116, // 204: fermata.v1.Registry.Leave:input_type -> fermata.v1.LeaveRequest
+	117, // 205: fermata.v1.Registry.Return:input_type -> fermata.v1.ReturnRequest
+	123, // 206: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	140, // 207: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	139, // 208: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	144, // 209: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	146, // 210: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	148, // 211: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	76,  // 212: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	78,  // 213: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	91,  // 214: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	80,  // 215: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
+	14,  // 216: fermata.v1.Node.ProbeStorage:input_type -> fermata.v1.ProbeStorageRequest
+	124, // 217: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
+	127, // 218: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
+	151, // 219: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	153, // 220: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	155, // 221: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	161, // 222: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	163, // 223: fermata.v1.Node.StayRound:input_type -> fermata.v1.StayRoundRequest
+	170, // 224: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
+	177, // 225: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
+	178, // 226: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
+	168, // 227: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
+	180, // 228: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
+	180, // 229: fermata.v1.Partner.StreamPart:input_type -> fermata.v1.KeepPartRequest
+	173, // 230: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
+	183, // 231: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
+	184, // 232: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
+	95,  // 233: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	28,  // 234: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	95,  // 235: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	94,  // 236: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	94,  // 237: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	38,  // 238: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	95,  // 239: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	95,  // 240: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	94,  // 241: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	71,  // 242: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	48,  // 243: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	50,  // 244: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	99,  // 245: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	30,  // 246: fermata.v1.Operator.GetImage:output_type -> fermata.v1.GetImageReply
+	94,  // 247: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	54,  // 248: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	94,  // 249: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
+	94,  // 250: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	94,  // 251: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	58,  // 252: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	106, // 253: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	106, // 254: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	94,  // 255: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	65,  // 256: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	67,  // 257: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
+	67,  // 258: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
+	69,  // 259: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	73,  // 260: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	71,  // 261: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	71,  // 262: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	77,  // 263: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	79,  // 264: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	92,  // 265: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	82,  // 266: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	85,  // 267: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	90,  // 268: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	90,  // 269: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	94,  // 270: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	23,  // 271: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	25,  // 272: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	19,  // 273: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
+	11,  // 274: fermata.v1.Operator.HoldBench:output_type -> fermata.v1.HoldBenchReply
+	13,  // 275: fermata.v1.Operator.MeasureStorage:output_type -> fermata.v1.MeasureStorageReply
+	120, // 276: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	94,  // 277: fermata.v1.Registry.Leave:output_type -> fermata.v1.Event
+	118, // 278: fermata.v1.Registry.Return:output_type -> fermata.v1.ReturnReply
+	106, // 279: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	141, // 280: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	142, // 281: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	145, // 282: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	147, // 283: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	149, // 284: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	77,  // 285: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	79,  // 286: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	92,  // 287: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	82,  // 288: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	15,  // 289: fermata.v1.Node.ProbeStorage:output_type -> fermata.v1.StorageProbe
+	126, // 290: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	128, // 291: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	152, // 292: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	154, // 293: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	156, // 294: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	162, // 295: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	164, // 296: fermata.v1.Node.StayRound:output_type -> fermata.v1.StayRoundReply
+	174, // 297: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
+	156, // 298: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
+	156, // 299: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
+	179, // 300: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
+	181, // 301: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
+	181, // 302: fermata.v1.Partner.StreamPart:output_type -> fermata.v1.KeepPartReply
+	182, // 303: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
+	185, // 304: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
+	185, // 305: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
+	233, // [233:306] is the sub-list for method output_type
+	160, // [160:233] is the sub-list for method input_type
+	160, // [160:160] is the sub-list for extension type_name
+	160, // [160:160] is the sub-list for extension extendee
+	0,   // [0:160] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -15708,7 +15840,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   186,
+			NumMessages:   187,
 			NumExtensions: 0,
 			NumServices:   6,
 		},
