@@ -95,6 +95,10 @@ drain_budget: 2s  # how long to wait before a pause until the guest has received
 # bridges: # bridges of this node that clusters may use; default: none
 #   office: br0 # specifications use the name office for the device br0
 
+# kernel_network: # offers the transport kernel, which is fast but not encrypted. Default: off
+#   interface: eth1 # leads to the other nodes, over a wire that you trust
+#   port: 4789      # UDP, for VXLAN; the same on all nodes
+
 # Gateways; see docs/networks.md.
 # nat_allow: [192.0.2.0/24, "198.51.100.7:443"] # where guests may connect through NAT; default: NAT is off
 # nat_for_jobs: false        # batch jobs may use NAT, too

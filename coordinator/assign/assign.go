@@ -111,6 +111,7 @@ func Guests(s *spec.Spec, seen inventory.Nodes, w Wishes) (l Layout, err error) 
 		err = fmt.Errorf("%w (cordoned: %s)", err, strings.Join(cordoned, ", "))
 	}
 	if err != nil {
+		err = explainTransport(err, s, infos, w.On)
 		return l, fmt.Errorf("place guests of cluster %s: %w", s.Name, w.Vendors.explain(err, s, infos))
 	}
 	l = Layout{Where: make(map[string]string, len(plan)), Notes: placement.Notes(plan, nodes, guests, s.Policy, r)}

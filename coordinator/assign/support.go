@@ -1,6 +1,7 @@
 package assign
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -94,6 +95,7 @@ func closestMachine(wanted string, known []string) string {
 func unfit(s *spec.Spec, nodes []*api.NodeInfo, where map[string]string) (map[string][]string, error) {
 	all := map[string][]string{}
 	var problems []string
+	tunnel := tunnelOf(s, nodes, where)
 	for _, g := range s.Guests {
 		place := g.Node
 		if on, given := where[g.Name]; given {
@@ -105,7 +107,7 @@ func unfit(s *spec.Spec, nodes []*api.NodeInfo, where map[string]string) (map[st
 				continue
 			}
 			candidates++
-			if r := unsupported(s, g, needs, n); r != "" {
+			if r := cmp.Or(unsupported(s, g, needs, n), tunnel.unsuited(s, n)); r != "" {
 				all[g.Name] = append(all[g.Name], n.GetName())
 				reason = r
 			}

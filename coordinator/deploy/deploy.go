@@ -44,6 +44,7 @@ type Node struct {
 	Name          string
 	Address       string // of its Node service
 	FabricAddress string // of its fabric listener
+	KernelAddress string // of its api.KernelNetwork; empty: it has none
 	TakesDigest   bool   // it has api.FeatureMembersDigest
 	LeavesOff     bool   // it has api.FeaturePoweredOff
 	LoadsLazily   bool   // it has api.FeatureLazyMemory
@@ -61,6 +62,7 @@ func NodeOf(info *api.NodeInfo) Node {
 		LoadsLazily: slices.Contains(info.GetFeatures(), api.FeatureLazyMemory),
 		FindsPacks:  slices.Contains(info.GetFeatures(), api.FeatureOwnPacks),
 
+		KernelAddress:     info.GetKernelNetwork().GetAddress(),
 		RepositoryProblem: info.GetRepositoryProblem(),
 	}
 }
@@ -279,7 +281,10 @@ func peersOf(self Node, parts []Part) []*api.Peer {
 	var peers []*api.Peer
 	for _, p := range parts {
 		if p.Node.Name != self.Name {
-			peers = append(peers, &api.Peer{Node: p.Node.Name, FabricAddress: p.Node.FabricAddress, Cards: cardsOf(p.Guests)})
+			peers = append(peers, &api.Peer{
+				Node: p.Node.Name, FabricAddress: p.Node.FabricAddress, KernelAddress: p.Node.KernelAddress,
+				Cards: cardsOf(p.Guests),
+			})
 		}
 	}
 	slices.SortFunc(peers, func(a, b *api.Peer) int { return strings.Compare(a.Node, b.Node) })

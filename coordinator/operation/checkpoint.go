@@ -358,12 +358,16 @@ func (r *Runner) CancelCheckpoint(cluster string) error {
 }
 
 // cutFor returns the requested kind of cut, or the one that suits the cluster. Frames that
-// bypass the fabric carry no colour, so they need a barrier.
+// bypass the switch carry no colour, so they need a barrier.
 func cutFor(req *api.CheckpointRequest, s *spec.Spec) (round.Cut, error) {
 	if req.Cut != nil {
-		return req.GetCut().Domain()
+		cut, err := req.GetCut().Domain()
+		if err == nil && cut != round.CutBarrier && s.InKernel() {
+			err = fault.New(fault.Invalid, "cluster %s has a network with the transport kernel, so its cut is a barrier", s.Name)
+		}
+		return cut, err
 	}
-	if len(s.OffFabric()) > 0 || req.GetThenStop() {
+	if len(s.OffFabric()) > 0 || s.InKernel() || req.GetThenStop() {
 		return round.CutBarrier, nil
 	}
 	return round.CutColoured, nil

@@ -5,6 +5,7 @@ import (
 
 	"fermata/coordinator/assign"
 	"fermata/coordinator/spec"
+	"fermata/coordinator/store"
 	"fermata/protocol/api"
 )
 
@@ -39,4 +40,19 @@ func (s *start) settle(ctx context.Context, guests *spec.Spec, w assign.Wishes) 
 		return nil, err
 	}
 	return guests.Encode()
+}
+
+// possibleNodes returns the nodes on which the guests may ever run. The inventory of a job has only its present ones.
+func (s *start) possibleNodes() (nodes []*api.NodeInfo) {
+	for _, v := range s.up.Seen.Usable() {
+		nodes = append(nodes, v.Info)
+	}
+	if store.IsJobCluster(s.cluster) {
+		for _, r := range s.Nodes.Reports() { // a lost node may only be saving power
+			if s.up.Seen.Find(r.Node.GetName()) == nil {
+				nodes = append(nodes, r.Node)
+			}
+		}
+	}
+	return nodes
 }

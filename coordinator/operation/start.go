@@ -110,12 +110,14 @@ func (s *start) choose(ctx context.Context) error {
 			return err
 		}
 	}
-	if getsStandardDevices(c, s.up.Seen.Usable()) {
-		if guests.WidenNetworks() { // checkpoints store the MTU with the specification
-			if s.target.Spec, err = guests.Encode(); err != nil {
-				return err
-			}
+	standard := getsStandardDevices(c, s.up.Seen.Usable())
+	settled, notes := assign.SettleTransports(guests, s.possibleNodes(), wishes)
+	if widened := standard && guests.WidenNetworks(); widened || settled { // checkpoints store the specification
+		if s.target.Spec, err = guests.Encode(); err != nil {
+			return err
 		}
+	}
+	if standard {
 		guests.AddStandardDevices()
 	}
 	s.place = func(ctx context.Context, refused assign.Refusals) (_ *incarnate.Plan, err error) {
@@ -123,6 +125,7 @@ func (s *start) choose(ctx context.Context) error {
 		if s.target.Layout, err = assign.Guests(guests, s.up.Seen, wishes); err != nil {
 			return nil, err
 		}
+		s.target.Notes = append(s.target.Notes, notes...)
 		return &s.target, s.findImages(ctx)
 	}
 	first, err := s.place(ctx, nil)

@@ -60,6 +60,7 @@ type Taken struct {
 // summary is the manifest's report, which package manifest does not interpret.
 type summary struct {
 	FramesRecorded uint64 `json:"frames_recorded"`
+	FramesMissing  uint64 `json:"frames_missing,omitempty"`
 	QEMUVersion    string `json:"qemu_version"`
 	Cut            string `json:"cut"`
 	Request        string `json:"request,omitempty"` // ID of the request that led to the checkpoint
@@ -97,6 +98,7 @@ func Manifest(t Taken) (*manifest.Manifest, error) {
 		m.Packs = append(m.Packs, image.GetPacks()...)
 		m.Stats.StoredBytes += image.GetStoredBytes()
 		m.Stats.NewBytes += image.GetNewUniqueBytes()
+		sum.FramesMissing += image.GetFramesMissing()
 		versions = append(versions, image.GetQemuVersion())
 		for _, g := range image.GetGuests() {
 			report := reportOf(image, g.GetGuest())

@@ -31,6 +31,7 @@ func image(node string, guests ...string) *api.NodeImage {
 			ResumeUs: 6, StoppedUnixNs: 1_000_000 * int64(i+1), RawBytes: 4096, NonZeroBytes: 1024, FramesRecorded: 2, UndrainedNics: 1,
 		})
 	}
+	n.FramesMissing = 4
 	return n
 }
 
@@ -70,7 +71,7 @@ func TestCheckpoint_SurvivesTheManifest(t *testing.T) {
 		Id: "c@7", Cluster: "c", Epoch: 7, Label: "before", CreatedUnixNs: time.Unix(100, 0).UnixNano(),
 		SkewUs: 1000, ResumedUs: 30_000, DurableUs: 2_000_000,
 		RawBytes: 3 * 4096, NonZeroBytes: 3 * 1024, NewBytes: 2048, StoredBytes: 200,
-		FramesRecorded: 6, ChannelsRecorded: true, Guests: reports, QemuVersion: "7.2.22",
+		FramesRecorded: 6, FramesMissing: 8, ChannelsRecorded: true, Guests: reports, QemuVersion: "7.2.22",
 		Cut: api.Cut_CUT_BARRIER, Networks: []string{"lan"}, Unrecorded: []string{"theirs"}, OffFabric: []string{"z"},
 	}
 	if diff := cmp.Diff(want, got, protocmp.Transform()); diff != "" {

@@ -81,7 +81,7 @@ func Checkpoint(m *manifest.Manifest) (*api.Checkpoint, error) {
 		RawBytes: m.Stats.RawBytes, NonZeroBytes: m.Stats.NonZeroBytes, NewBytes: m.Stats.NewBytes, StoredBytes: m.Stats.StoredBytes,
 		FramesRecorded: sum.FramesRecorded, ChannelsRecorded: m.ChannelsRecorded, QemuVersion: sum.QEMUVersion, Cut: api.CutOf(cut),
 		Networks: nets.Recorded, OffFabric: nets.OffFabric, Unrecorded: nets.Unrecorded, EstimateUs: m.Stats.TimingsUS[timingEstimate],
-		Since: sum.Since, Origin: sum.Origin,
+		Since: sum.Since, Origin: sum.Origin, FramesMissing: sum.FramesMissing,
 	}
 	for _, g := range m.Guests {
 		r, err := decodeReport(g)

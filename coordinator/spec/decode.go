@@ -129,7 +129,7 @@ func decodeSpec(root place) *Spec {
 func decodeNetworks(at place, usual outside.Policy) []Network {
 	var list []Network
 	for _, item := range at.items(maxNetworks) {
-		f, ok := item.fields("name", "mtu", "uplink", "outside", "bridge", "gateway")
+		f, ok := item.fields("name", "mtu", "uplink", "outside", "bridge", "gateway", "transport", "queues")
 		if !ok {
 			continue
 		}
@@ -165,6 +165,7 @@ func decodeNetworks(at place, usual outside.Policy) []Network {
 				bridge.problem("a network can have an uplink or be a bridge, not both")
 			}
 		}
+		n.decodeTransport(f)
 		n.OpenMTU = n.OpenMTU && n.Uplink == "" && n.Bridge == "" // other machines share these networks
 		list = append(list, n)
 	}

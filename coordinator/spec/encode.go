@@ -25,6 +25,9 @@ type (
 		Outside string `yaml:"outside,omitempty"`
 		Bridge  string `yaml:"bridge,omitempty"`
 
+		Transport string `yaml:"transport,omitempty"`
+		Queues    uint32 `yaml:"queues,omitempty"`
+
 		Gateway *fileGateway `yaml:"gateway,omitempty"`
 	}
 	filePlacement struct {
@@ -81,6 +84,7 @@ func (s *Spec) Encode() ([]byte, error) {
 	}
 	for _, n := range s.Networks {
 		network := fileNetwork{Name: n.Name, MTU: n.MTU, Uplink: n.Uplink, Bridge: n.Bridge, Gateway: n.Gateway.file()}
+		network.Transport, network.Queues = string(n.Transport), n.Queues
 		if n.OpenMTU {
 			network.MTU = 0
 		}

@@ -6,11 +6,11 @@ package spec
 // (PAGE_ALLOC_COSTLY_ORDER in linux/mmzone.h).
 const wideMTU = 32000
 
-// WidenNetworks gives long frames to the networks whose MTU is open, and reports whether there were any. It is for
-// guests that boot, because a card keeps its MTU.
+// WidenNetworks gives long frames to the switch's networks whose MTU is open, and reports whether there were any. It
+// is for guests that boot, because a card keeps its MTU.
 func (s *Spec) WidenNetworks() (changed bool) {
 	for i := range s.Networks {
-		if n := &s.Networks[i]; n.OpenMTU {
+		if n := &s.Networks[i]; n.OpenMTU && n.Transport == TransportSwitch {
 			n.MTU, n.OpenMTU, changed = wideMTU, false, true
 		}
 	}

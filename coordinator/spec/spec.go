@@ -96,8 +96,11 @@ type Spec struct {
 type Network struct {
 	Name string
 	MTU  uint32
-	// OpenMTU says that the specification names no MTU. MTU is then 1500 until WidenNetworks decides.
+	// OpenMTU says that the specification names no MTU. MTU is then 1500 until WidenNetworks or UseKernel decides.
 	OpenMTU bool
+
+	Transport Transport
+	Queues    uint32 // pairs of queues of each card, unless the transport is the switch; 0: one
 
 	// Uplink is the bridge to which one node connects the network, by its name in the
 	// agents' configuration; empty: none. Outside is the policy for this uplink.
@@ -239,7 +242,12 @@ func sendDisks(_ *Spec, g *Guest, a *api.GuestSpec) {
 
 func sendNICs(s *Spec, g *Guest, a *api.GuestSpec) {
 	for _, n := range g.NICs {
-		a.Nics = append(a.Nics, &api.NICSpec{Name: n.Name, Network: n.Network, Mac: n.MAC, Mtu: s.mtu(n.Network), Bridge: s.network(n.Network).Bridge})
+		network := s.network(n.Network)
+		card := &api.NICSpec{Name: n.Name, Network: n.Network, Mac: n.MAC, Mtu: s.mtu(n.Network), Bridge: network.Bridge}
+		if network.Transport == TransportKernel {
+			card.Kernel, card.Queues = true, network.Queues
+		}
+		a.Nics = append(a.Nics, card)
 	}
 }
 

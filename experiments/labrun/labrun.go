@@ -55,6 +55,8 @@ type Lab struct {
 	Prefix  []string // optional command that gets the lab's command line as arguments and executes it
 	Env     []string // further variables for operator commands, as NAME=VALUE
 
+	KernelNetwork bool // the nodes offer the transport kernel
+
 	cmd  *exec.Cmd
 	done chan error // gets the result of the lab's process; has room for one value
 }
@@ -69,6 +71,9 @@ func (l *Lab) Start(ctx context.Context) error {
 	}
 	defer log.Close()
 	line := slices.Concat(l.Prefix, []string{l.Fermata, "lab", "--dir", l.Dir, "--nodes", strconv.Itoa(l.Nodes)}, l.Args)
+	if l.KernelNetwork {
+		line = append(line, "--kernel-network")
+	}
 	l.cmd = exec.Command(line[0], line[1:]...)
 	l.cmd.Stdout, l.cmd.Stderr = log, log
 	l.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

@@ -6886,6 +6886,7 @@ type Checkpoint struct {
 	Damage          string   `protobuf:"bytes,17,opt,name=damage,proto3" json:"damage,omitempty"`
 	TakenBytes      uint64   `protobuf:"varint,18,opt,name=taken_bytes,json=takenBytes,proto3" json:"taken_bytes,omitempty"`                // memory that had to be read, of guests captured live
 	FramesDiscarded uint64   `protobuf:"varint,19,opt,name=frames_discarded,json=framesDiscarded,proto3" json:"frames_discarded,omitempty"` // frames in flight that discard_channels left out
+	FramesMissing   uint64   `protobuf:"varint,47,opt,name=frames_missing,json=framesMissing,proto3" json:"frames_missing,omitempty"`       // the sum of NodeImage.frames_missing
 	NewBytes        uint64   `protobuf:"varint,20,opt,name=new_bytes,json=newBytes,proto3" json:"new_bytes,omitempty"`                      // non-zero pages that no node had stored before, before compression
 	Cut             Cut      `protobuf:"varint,21,opt,name=cut,proto3,enum=fermata.v1.Cut" json:"cut,omitempty"`
 	Networks        []string `protobuf:"bytes,22,rep,name=networks,proto3" json:"networks,omitempty"` // networks whose frames in flight are in the checkpoint
@@ -7075,6 +7076,13 @@ func (x *Checkpoint) GetTakenBytes() uint64 {
 func (x *Checkpoint) GetFramesDiscarded() uint64 {
 	if x != nil {
 		return x.FramesDiscarded
+	}
+	return 0
+}
+
+func (x *Checkpoint) GetFramesMissing() uint64 {
+	if x != nil {
+		return x.FramesMissing
 	}
 	return 0
 }
@@ -14473,7 +14481,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1a;\n" +
 	"\rRefusalsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x9b\b\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xc2\b\n" +
 	"\n" +
 	"Checkpoint\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -14499,7 +14507,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06damage\x18\x11 \x01(\tR\x06damage\x12\x1f\n" +
 	"\vtaken_bytes\x18\x12 \x01(\x04R\n" +
 	"takenBytes\x12)\n" +
-	"\x10frames_discarded\x18\x13 \x01(\x04R\x0fframesDiscarded\x12\x1b\n" +
+	"\x10frames_discarded\x18\x13 \x01(\x04R\x0fframesDiscarded\x12%\n" +
+	"\x0eframes_missing\x18/ \x01(\x04R\rframesMissing\x12\x1b\n" +
 	"\tnew_bytes\x18\x14 \x01(\x04R\bnewBytes\x12!\n" +
 	"\x03cut\x18\x15 \x01(\x0e2\x0f.fermata.v1.CutR\x03cut\x12\x1a\n" +
 	"\bnetworks\x18\x16 \x03(\tR\bnetworks\x12\x1d\n" +

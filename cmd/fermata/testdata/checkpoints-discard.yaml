@@ -21,6 +21,7 @@ networks: []
 bypassed: []
 off_fabric: []
 frames_discarded: 0
+frames_missing: 0
 taken_bytes: 0
 damage: ""
 warnings: []

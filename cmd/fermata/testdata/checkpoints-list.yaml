@@ -27,6 +27,7 @@ checkpoints:
     off_fabric:
       - b
     frames_discarded: 0
+    frames_missing: 2
     taken_bytes: 0
     damage: ""
     warnings: []
@@ -171,6 +172,7 @@ checkpoints:
     bypassed: []
     off_fabric: []
     frames_discarded: 0
+    frames_missing: 0
     taken_bytes: 0
     damage: ""
     warnings: []
@@ -202,6 +204,7 @@ checkpoints:
     bypassed: []
     off_fabric: []
     frames_discarded: 0
+    frames_missing: 0
     taken_bytes: 0
     damage: ""
     warnings: []
@@ -233,6 +236,7 @@ checkpoints:
     bypassed: []
     off_fabric: []
     frames_discarded: 0
+    frames_missing: 0
     taken_bytes: 0
     damage: 'manifest: digest differs'
     warnings: []

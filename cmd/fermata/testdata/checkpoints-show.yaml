@@ -26,6 +26,7 @@ bypassed:
 off_fabric:
   - b
 frames_discarded: 0
+frames_missing: 2
 taken_bytes: 0
 damage: ""
 warnings: []

@@ -29,6 +29,8 @@ clusters:
               runt: 1
               stalled: 3
             bridge: ""
+            transport: kernel
+            frames_reordered: 4
           - name: net1
             network: theirs
             mac: 52:54:00:00:00:02
@@ -41,6 +43,8 @@ clusters:
             frames_spoofed: 0
             drops: null
             bridge: office
+            transport: ""
+            frames_reordered: 0
         epoch: 2
         reason: ""
         ended: null

@@ -28,6 +28,8 @@ guests:
           runt: 1
           stalled: 3
         bridge: ""
+        transport: kernel
+        frames_reordered: 4
       - name: net1
         network: theirs
         mac: 52:54:00:00:00:02
@@ -40,6 +42,8 @@ guests:
         frames_spoofed: 0
         drops: null
         bridge: office
+        transport: ""
+        frames_reordered: 0
     epoch: 2
     reason: ""
     ended: null

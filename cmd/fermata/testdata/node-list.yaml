@@ -31,6 +31,10 @@ nodes:
         reason: ""
         ended: null
         disk_missing_bytes: 0
+    kernel_network:
+      address: 10.0.0.1
+      port: 4789
+      mtu_bytes: 8950
     certificate_expires: "2123-10-21T22:13:20Z"
   - name: node2
     state: lost

@@ -62,6 +62,8 @@ type Agent struct {
 
 	Bridges map[string]string `yaml:"bridges" scope:"site"`
 
+	KernelNetwork KernelNetwork `yaml:"kernel_network,omitempty"`
+
 	NATAllow       []string `yaml:"nat_allow" scope:"site"`
 	NATForJobs     bool     `yaml:"nat_for_jobs" scope:"site"`
 	ForwardAddress string   `yaml:"forward_address" scope:"machine"`
@@ -83,4 +85,10 @@ type Tier struct {
 	Dir          Path   `yaml:"dir" scope:"site"`
 	SizeMiB      int64  `yaml:"size_mib" scope:"site"`
 	FailureGroup string `yaml:"failure_group,omitempty" scope:"machine"`
+}
+
+// KernelNetwork says where a node exchanges the frames of networks with the transport kernel.
+type KernelNetwork struct {
+	Interface string `yaml:"interface" scope:"site"`
+	Port      uint16 `yaml:"port,omitempty" scope:"site"`
 }

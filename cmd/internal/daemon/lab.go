@@ -135,6 +135,7 @@ the program etcd. A silent leader is then replaced after half of --lease.`,
 	f.StringVar(&cfg.Repository, "repository", "", "`path` of the repository (default DIR/repository)")
 	f.StringSliceVar(&cfg.Etcd, "etcd", nil, "use an external etcd at these `endpoints`")
 	f.StringSliceVar(&cfg.Bridges, "bridge", nil, "`names` of bridges to create on every node")
+	f.BoolVar(&cfg.KernelNetwork, "kernel-network", false, "offer the transport kernel on every node")
 	f.BoolVar(&cfg.NAT, "nat", false, "allow NAT to other machines")
 	f.StringSliceVar(&cfg.NATAllow, "nat-allow", nil, "`subnets` that NAT leads to (default 0.0.0.0/0)")
 	f.DurationVar(&cfg.Lease, "lease", 0, "`time` until a silent node is lost (default 10s)")

@@ -154,6 +154,7 @@ func (s *site) configureAgent() error {
 	a.Plaintext, a.FabricPlaintext = false, false
 	a.MemoryMiB, a.AgentMiB, a.CaptureMiB = s.guestMiB, 0, 2*s.guestMiB
 	a.Bridges, a.JobBridges, a.NoPacing, a.Tier = nil, nil, true, config.Tier{}
+	a.KernelNetwork = config.KernelNetwork{}                // an agent would put its filter on the interface
 	a.Metrics, a.Traces = config.Metrics{}, config.Traces{} // the node's own agent may have that port
 	// An agent would create it, or share the default with the node's.
 	if _, err := os.Stat(string(a.Cgroup)); err != nil {

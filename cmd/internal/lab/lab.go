@@ -67,6 +67,9 @@ type Config struct {
 	// connected to one network. Specifications can use them as uplinks and bridges.
 	Bridges []string
 
+	// KernelNetwork lets every node offer the transport kernel, and gives the wire between them jumbo frames.
+	KernelNetwork bool
+
 	// NAT lets guests reach the network namespace Outside, from OpenOutside, which Run then requires unless Rootless.
 	NAT      bool
 	NATAllow []string // where to, as in nat_allow; default: all other machines
@@ -261,7 +264,7 @@ func (l *lab) runPrivileged(ctx context.Context) (err error) {
 	if err := l.prepare(ctx); err != nil {
 		return err
 	}
-	u, err := newUnderlay()
+	u, err := newUnderlay(l.cfg.KernelNetwork)
 	if err != nil {
 		return err
 	}
@@ -414,7 +417,8 @@ type agentSettings struct {
 	ScratchMiB   int64    `yaml:"scratch_mib,omitempty"`
 	GuestMemory  string   `yaml:"guest_memory,omitempty"`
 
-	Bridges map[string]string `yaml:"bridges,omitempty"`
+	Bridges       map[string]string `yaml:"bridges,omitempty"`
+	KernelNetwork *kernelSettings   `yaml:"kernel_network,omitempty"`
 
 	FabricPlaintext bool `yaml:"fabric_plaintext,omitempty"`
 	NoPacing        bool `yaml:"no_pacing,omitempty"`
@@ -430,6 +434,11 @@ type agentSettings struct {
 	Cgroup       string   `yaml:"cgroup,omitempty"`
 
 	Monitor monitorSettings `yaml:",inline"`
+}
+
+type kernelSettings struct {
+	Interface string `yaml:"interface"`
+	Port      uint16 `yaml:"port"`
 }
 
 func (l *lab) startAgent(name string, n place) (*daemon, error) {
@@ -458,6 +467,9 @@ func (l *lab) startAgent(name string, n place) (*daemon, error) {
 	}
 	if l.cfg.Rootless {
 		s.Cgroup = lifecycle.NoCgroup
+	}
+	if l.cfg.KernelNetwork {
+		s.KernelNetwork = &kernelSettings{Interface: labnet.Port, Port: kernelPort}
 	}
 	if l.cfg.Cache != "" {
 		s.AllowedPaths = append(s.AllowedPaths, l.cfg.Cache)

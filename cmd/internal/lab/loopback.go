@@ -47,6 +47,9 @@ func (c *Config) checkLoopback() error {
 	if len(c.Bridges) > 0 {
 		errs = append(errs, errors.New("--bridge needs root, because it creates network devices"))
 	}
+	if c.KernelNetwork {
+		errs = append(errs, errors.New("--kernel-network needs root, because it creates network devices"))
+	}
 	if c.FabricPlaintext {
 		errs = append(errs, errors.New("--fabric-plaintext needs root, "+
 			"because other users could reach the guests of a lab that has no network namespace"))

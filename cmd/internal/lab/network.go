@@ -64,6 +64,7 @@ func placeAt(ns *netns.NsHandle, ip net.IP, service int) place {
 type underlay struct {
 	bridge *netlink.Bridge
 	hosts  []host
+	mtu    int // of the veth pairs
 }
 
 // host is the namespace of a node or a coordinator, and its address on the underlay.
@@ -76,7 +77,7 @@ type host struct {
 func hubAddress() net.IP { return labnet.Address(1) }
 
 // newUnderlay creates the bridge in the current namespace, which must be the lab's own.
-func newUnderlay() (*underlay, error) {
+func newUnderlay(jumbo bool) (*underlay, error) {
 	lo, err := netlink.LinkByName("lo")
 	if err != nil {
 		return nil, fmt.Errorf("find loopback: %w", err)
@@ -94,7 +95,10 @@ func newUnderlay() (*underlay, error) {
 	if err := netlink.LinkSetUp(br); err != nil {
 		return nil, fmt.Errorf("bring up bridge: %w", err)
 	}
-	return &underlay{bridge: br}, nil
+	if jumbo {
+		return &underlay{bridge: br, mtu: labnet.JumboMTU}, nil
+	}
+	return &underlay{bridge: br, mtu: labnet.MTU}, nil
 }
 
 func addrOf(ip net.IP) *netlink.Addr {
@@ -106,6 +110,8 @@ const (
 	// next numbers.
 	firstVNI  = 100
 	vxlanPort = 4789 // RFC 7348
+	// kernelPort is the port of the transport kernel, which cannot share that of the bridges. It is the default of Linux.
+	kernelPort = 8472
 )
 
 // nodeAddress returns the address of node i, counted from 0, and headAddress that of one of several coordinators.
@@ -165,7 +171,7 @@ func (u *underlay) addHost(hubEnd string, ip net.IP) (_ host, err error) {
 	}()
 	const nodeEnd = labnet.Port
 	veth := &netlink.Veth{
-		LinkAttrs:     netlink.LinkAttrs{Name: hubEnd, MasterIndex: u.bridge.Index, MTU: labnet.MTU},
+		LinkAttrs:     netlink.LinkAttrs{Name: hubEnd, MasterIndex: u.bridge.Index, MTU: u.mtu},
 		PeerName:      nodeEnd,
 		PeerNamespace: netlink.NsFd(int(ns)),
 	}
@@ -189,7 +195,7 @@ func (u *underlay) addHost(hubEnd string, ip net.IP) (_ host, err error) {
 			if err := h.AddrAdd(link, addrOf(ip)); err != nil {
 				return host{}, fmt.Errorf("set the address of %s: %w", hubEnd, err)
 			}
-			if err := h.LinkSetMTU(link, labnet.MTU); err != nil {
+			if err := h.LinkSetMTU(link, u.mtu); err != nil {
 				return host{}, fmt.Errorf("set the MTU of %s: %w", hubEnd, err)
 			}
 		}

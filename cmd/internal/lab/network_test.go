@@ -28,7 +28,7 @@ func TestUnderlay_NodesReachEachOther(t *testing.T) {
 		}
 		return
 	}
-	u, err := newUnderlay()
+	u, err := newUnderlay(false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -28,7 +28,7 @@ func Clusters() []*api.Cluster {
 				{
 					Name: "a", Cluster: "demo", Node: "node1", State: api.GuestState_GUEST_STATE_RUNNING, MemoryBytes: 512 << 20, Vcpus: 1, Pid: 4242, Epoch: 2,
 					Nics: []*api.NICStatus{
-						{Name: "net0", Network: "lan", Mac: "52:54:00:00:00:01", FramesReceived: 1200, FramesSent: 1100, FramesHeld: 2, FramesRecorded: 3,
+						{Name: "net0", Network: "lan", Mac: "52:54:00:00:00:01", Kernel: true, FramesReordered: 4, FramesReceived: 1200, FramesSent: 1100, FramesHeld: 2, FramesRecorded: 3,
 							FramesDropped: 4, Drops: map[string]uint64{"runt": 1, "giant": 0, "stalled": 3}},
 						{Name: "net1", Network: "theirs", Mac: "52:54:00:00:00:02", Bridge: "office", FramesReceived: 8, FramesSent: 9},
 					},
@@ -71,7 +71,7 @@ func Checkpoints() []*api.Checkpoint {
 			Id: "demo@1", Cluster: "demo", Epoch: 1, Label: "before upgrade", CreatedUnixNs: begun + 2_000_000_000,
 			SkewUs: 1_250, ResumedUs: 8_400, DurableUs: 1_840_000,
 			RawBytes: 768 << 20, NonZeroBytes: 200 << 20, UniqueBytes: 150 << 20, NewBytes: 40 << 20, StoredBytes: 60 << 20,
-			FramesRecorded: 3, ChannelsRecorded: true, QemuVersion: "7.2.22", Networks: []string{"lan"}, Unrecorded: []string{"theirs"}, OffFabric: []string{"b"},
+			FramesRecorded: 3, FramesMissing: 2, ChannelsRecorded: true, QemuVersion: "7.2.22", Networks: []string{"lan"}, Unrecorded: []string{"theirs"}, OffFabric: []string{"b"},
 			Guests: []*api.GuestReport{
 				{
 					Name: "b", Node: "node2", PauseUs: 4_100, SilentUs: 4_700, EarlyUs: 1_200, WaitUs: 300, GateUs: 300, StopUs: 500, DevicesUs: 2_100, MemoryUs: 600, DisksUs: 300, ReclaimUs: 150, OtherUs: 250, ResumeUs: 200,
@@ -103,7 +103,9 @@ func Nodes() []*api.NodeInfo {
 			CertificateNotAfterUnixNs: begun,
 		},
 		{
-			Name: "node1", Address: "10.0.0.1:7001", FabricAddress: "10.0.0.1:7002", MemoryBytes: 16 << 30, MemoryFreeBytes: 12 << 30, Cpus: 4,
+			Name: "node1", Address: "10.0.0.1:7001", FabricAddress: "10.0.0.1:7002",
+			KernelNetwork: &api.KernelNetwork{Address: "10.0.0.1", Port: 4789, Mtu: 8950},
+			MemoryBytes:   16 << 30, MemoryFreeBytes: 12 << 30, Cpus: 4,
 			QemuVersion: "7.2.22", Kernel: "6.18.0", Version: "v1.0.0", Incarnation: "c3", LastSeenUnixNs: begun + 5_000_000_000, Alive: true,
 			CertificateNotAfterUnixNs: begun + 100*365*24*int64(time.Hour), CpuVendor: "GenuineIntel",
 			Guests: []*api.GuestStatus{

@@ -45,6 +45,7 @@ type Checkpoint struct {
 	Unrecorded       []string `json:"bypassed"`              // networks on bridges of the nodes, whose frames in flight it does not contain
 	OffFabric        []string `json:"off_fabric"`            // guests on networks unknown to Fermata, whose frames in flight it does not contain
 	FramesDiscarded  uint64   `json:"frames_discarded"`      // frames in flight that --discard-channels omitted
+	FramesMissing    uint64   `json:"frames_missing"`        // sent with the transport kernel since the previous cut, and not arrived at this one
 	TakenBytes       uint64   `json:"taken_bytes"`           // memory that was read from guests captured live
 	AheadBytes       uint64   `json:"ahead_bytes,omitempty"` // the part of it that was stored before the cut
 	Damage           string   `json:"damage"`                // why no cluster can be restarted from it; other fields may then be empty
@@ -83,7 +84,7 @@ type GuestPart struct {
 	NonZeroBytes     uint64  `json:"non_zero_bytes"`
 	FramesRecorded   uint64  `json:"frames_recorded"`
 	UndrainedNICs    uint32  `json:"undrained_nics"`
-	DroppedOnBridges uint64  `json:"bypass_dropped"` // frames from bridges that were dropped because the guest did not take them in time
+	DroppedOnBridges uint64  `json:"bypass_dropped"` // frames from bridges or the transport kernel that were dropped because the guest did not take them in time
 
 	ExcludedBytes uint64 `json:"confidential_bytes"` // excluded memory, which contains zeros after a restart
 
@@ -154,7 +155,8 @@ func OfCheckpoint(m *api.Checkpoint) Checkpoint {
 		FramesRecorded: m.GetFramesRecorded(), ChannelsRecorded: m.GetChannelsRecorded(), Damage: m.GetDamage(),
 		Networks: append([]string{}, m.GetNetworks()...), Unrecorded: append([]string{}, m.GetUnrecorded()...), OffFabric: append([]string{}, m.GetOffFabric()...),
 		FramesDiscarded: m.GetFramesDiscarded(), TakenBytes: m.GetTakenBytes(), Warnings: list(m.GetWarnings()),
-		Final: m.GetFinal(), NotFinal: m.GetNotFinal(), Stopped: m.GetStopped(),
+		FramesMissing: m.GetFramesMissing(),
+		Final:         m.GetFinal(), NotFinal: m.GetNotFinal(), Stopped: m.GetStopped(),
 		Guests: collect(m.GetGuests(), ofGuestReport, func(g GuestPart) string { return g.Name }),
 	}
 	for _, g := range m.GetGuests() {
@@ -287,13 +289,18 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 		f.Add("channels", fmt.Sprintf("%s discarded; a restart loses the frames in flight",
 			plural.Count(c.FramesDiscarded, "frame")))
 	}
+	if c.FramesMissing > 0 {
+		f.Add("missing", plural.Count(c.FramesMissing, "frame")+" lost or late between the nodes since the previous cut")
+	}
+	var dropped uint64
+	for _, g := range c.Guests {
+		dropped += g.DroppedOnBridges
+	}
 	if len(c.Unrecorded) > 0 {
-		var dropped uint64
-		for _, g := range c.Guests {
-			dropped += g.DroppedOnBridges
-		}
 		f.Add("unrecorded", fmt.Sprintf("networks %s: frames in flight on these bridges are not recorded; %s dropped meanwhile",
 			strings.Join(c.Unrecorded, ", "), plural.Count(dropped, "frame")))
+	} else if dropped > 0 {
+		f.Add("dropped", plural.Count(dropped, "frame")+" at full taps during the checkpoint")
 	}
 	if len(c.OffFabric) > 0 {
 		f.Add("off fabric", strings.Join(c.OffFabric, ", ")+": frames in flight on networks unknown to Fermata are not recorded")

@@ -102,6 +102,9 @@ type NIC struct {
 	Drops  map[string]uint64 `json:"drops"`  // frames_dropped by reason
 	Bridge string            `json:"bridge"` // bridge of the node to which the card is connected, if Fermata does not switch its network
 
+	Transport       string `json:"transport"`        // switch or kernel; empty on a bridge
+	FramesReordered uint64 `json:"frames_reordered"` // frames that later ones may have overtaken when the card returned to the kernel's path
+
 	Address string `json:"address,omitempty"` // that the gateway of its network gives it
 
 	Refusals map[string]uint64 `json:"refusals,omitempty"` // by that gateway since its start, by reason
@@ -175,12 +178,19 @@ func guestState(m *api.GuestStatus) string {
 }
 
 func ofNIC(m *api.NICStatus) NIC {
+	var transport string
+	if m.GetKernel() {
+		transport = "kernel"
+	} else if m.GetBridge() == "" {
+		transport = "switch"
+	}
 	return NIC{
 		Name: m.GetName(), Network: m.GetNetwork(), MAC: m.GetMac(), Address: m.GetAddress(),
 		FramesReceived: m.GetFramesReceived(), FramesSent: m.GetFramesSent(),
 		FramesDropped: m.GetFramesDropped(), FramesHeld: m.GetFramesHeld(), FramesSpoofed: m.GetFramesSpoofed(),
 		FramesRecorded: m.GetFramesRecorded(), FramesInjected: m.GetFramesInjected(), Drops: maps.Clone(m.GetDrops()),
 		Bridge: m.GetBridge(), Refusals: maps.Clone(m.GetRefusals()),
+		Transport: transport, FramesReordered: m.GetFramesReordered(),
 	}
 }
 
@@ -327,6 +337,11 @@ func writeNICs(w io.Writer, guests []Guest) error {
 			network := n.Network
 			if n.Bridge != "" {
 				network += " (bridge " + n.Bridge + ")"
+			}
+			if n.FramesReordered > 0 {
+				network += fmt.Sprintf(" (kernel, %d reordered)", n.FramesReordered)
+			} else if n.Transport == "kernel" {
+				network += " (kernel)"
 			}
 			if n.Address != "" {
 				network += " (" + n.Address + ")"

@@ -43,8 +43,24 @@ type Node struct {
 	Tier        *NodeTier `json:"tier,omitempty"`
 	OldGateways []string  `json:"old_gateways,omitempty"` // CLUSTER/NETWORK of those that an upgrade has left running
 
+	KernelNetwork *KernelNetwork `json:"kernel_network,omitempty"` // nil: the node does not offer the transport kernel
+
 	// CertificateExpires is the zero instant for a node without a certificate.
 	CertificateExpires Instant `json:"certificate_expires"`
+}
+
+// KernelNetwork is where a node exchanges the frames of networks with the transport kernel.
+type KernelNetwork struct {
+	Address  string `json:"address"`
+	Port     uint32 `json:"port"`
+	MTUBytes uint32 `json:"mtu_bytes"` // the largest that a network can have
+}
+
+func ofKernelNetwork(m *api.KernelNetwork) *KernelNetwork {
+	if m == nil {
+		return nil
+	}
+	return &KernelNetwork{Address: m.GetAddress(), Port: m.GetPort(), MTUBytes: m.GetMtu()}
 }
 
 // OfNodes converts the coordinator's answer, and sorts the nodes by name.
@@ -64,6 +80,7 @@ func OfNode(m *api.NodeInfo) Node {
 		Bridges: append([]string{}, m.GetBridges()...), Repository: m.GetRepositoryProblem(),
 		Cordon: m.GetCordon(), Guests: ofGuests(m.GetGuests()), Tier: ofNodeTier(m.GetTier()),
 
+		KernelNetwork:      ofKernelNetwork(m.GetKernelNetwork()),
 		CertificateExpires: instant(m.GetCertificateNotAfterUnixNs()),
 	}
 }
@@ -97,6 +114,9 @@ func (n Node) WriteTable(w io.Writer) error {
 	f.Add("last seen", render.Time(n.LastSeen.Time))
 	f.Add("address", n.Address)
 	f.Add("fabric", n.FabricAddress)
+	if k := n.KernelNetwork; k != nil {
+		f.Add("kernel network", fmt.Sprintf("%s:%d, MTU up to %d", k.Address, k.Port, k.MTUBytes))
+	}
 	f.Add("memory", render.Bytes(n.MemoryFreeBytes)+" free of "+render.Bytes(n.MemoryBytes))
 	n.Tier.add(&f)
 	f.Add("cpus", n.CPUs)

@@ -19,6 +19,10 @@ func Fit(op *verb.Operator, s *spec.Spec) error {
 			return fault.WithHint(fault.New(fault.Denied, "network %s needs the bridge %s, and only root's lab has bridges",
 				n.Name, bridge), "give it a gateway with nat instead")
 		}
+		if n.Transport == spec.TransportKernel {
+			return fault.WithHint(fault.New(fault.Denied, "network %s has the transport kernel, which only root's lab offers",
+				n.Name), "write transport: auto")
+		}
 	}
 	if !rootless.CapturesLive() { // the user could not change the budgets later without losing the guests
 		rootless.AllowLongPauses(s)

@@ -30,6 +30,8 @@ const (
 	Bridge = "underlay" // in the lab's own namespace
 	Port   = "eth0"     // in that of each node: one end of a veth pair
 	MTU    = 1600       // has room for the VXLAN encapsulation of a frame of 1500 bytes
+
+	JumboMTU = 9000 // replaces MTU in a lab that offers the transport kernel
 )
 
 // EtcdPort is where the first member of a lab's etcd listens.
@@ -118,7 +120,7 @@ func labAbove(path string) string {
 func ownAddress() net.IP {
 	for name, kind := range map[string]string{Bridge: "bridge", Port: "veth"} {
 		link, err := netlink.LinkByName(name)
-		if err != nil || link.Type() != kind || name == Port && link.Attrs().MTU != MTU {
+		if err != nil || link.Type() != kind || name == Port && link.Attrs().MTU != MTU && link.Attrs().MTU != JumboMTU {
 			continue
 		}
 		addresses, _ := netlink.AddrList(link, unix.AF_INET) // without them, this is no lab
