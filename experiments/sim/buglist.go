@@ -1,5 +1,8 @@
 package main
 
+// kernelFile models how the data plane closes the channels of the transport kernel.
+const kernelFile = "protocol/round/roundsim/kernel.go"
+
 // roundBugs each break a rule of the state machines of a round.
 var roundBugs = []bug{
 	{"commit when one member has persisted", "I7", []edit{
@@ -20,8 +23,21 @@ var roundBugs = []bug{
 	{"continue after being fenced", "I5", []edit{
 		{"protocol/round/lead.go", "func (l *Lead) Fenced() {", "$old if $broken { return }"},
 	}},
-	{"resume before all markers", "I9|I11", []edit{
+	{"resume before all markers", "I9|I11|I20", []edit{
 		{"protocol/round/member_event.go", "!m.allMarked()", "$old && !$broken"},
+	}},
+	{"close the record without waiting for the counts", "I20", []edit{
+		{kernelFile, "wire.arrived+wire.tally.givenUp < wire.tally.announced", "$old && !$broken"},
+	}},
+	{"resume before all peers are ready", "I20", []edit{
+		{kernelFile, "!slices.ContainsFunc(n.flush.peers, unready)", "$old || $broken"},
+	}},
+	{"trust the counts after a cut that has given frames up", "I20", []edit{
+		{kernelFile, "wire.tally.missing > 0", "$old && !$broken"},
+	}},
+	{"give frames up without reporting them", "I20", []edit{
+		{kernelFile, "n.w.stats.FramesMissing += t.missing",
+			"$old; if $broken { n.flush.closed[peer] = flushed{before: wire.past} }"},
 	}},
 	{"resume before the state is saved", "I10", []edit{
 		{"protocol/round/member_event.go", "!m.saved", "$old && !$broken"},

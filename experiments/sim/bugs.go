@@ -92,6 +92,7 @@ var violation = regexp.MustCompile(`seed (\d+), time \S+ ([A-Z]\d+):`)
 // seed, the bug is searched like any other, and the result names a new one.
 var shortcuts = map[string]int{
 	"treat a refused commit as an abort after an earlier request was lost": 336,
+	"trust the counts after a cut that has given frames up":                167,
 	"assume that all clocks run at the same speed":                         450,
 	"count a lease from the arrival of the answer":                         199,
 	"forget the policy of a replaced incarnation":                          3316,

@@ -105,6 +105,9 @@ func (c *coordinator) nextRound() {
 		id := round.ID{Cluster: "c", Epoch: c.w.etcd.epoch + 1}
 		members := c.members()
 		options := round.Options{PauseBudget: pauseTicks, SkewBudget: skewTicks, Cut: round.Cut(c.w.rng.IntN(2))}
+		if c.w.cfg.Kernel {
+			options.Cut = round.CutBarrier
+		}
 		if c.w.chance(c.w.cfg.Final) {
 			options.Cut, options.Stay = round.CutBarrier, stayTicks
 			c.prolong(id.Epoch, c.token, members)

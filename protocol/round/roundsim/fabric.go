@@ -17,6 +17,8 @@ type link struct {
 	sent      int          // number of the last frame sent
 	lost      map[int]Time // frames that never arrived, and when they were lost
 	inFlight  []int        // numbers of the frames in flight
+
+	wire wire // carries the frames instead, with Config.Kernel
 }
 
 // guest is the only guest of a node. It does nothing but send and receive frames.
@@ -42,6 +44,8 @@ type image struct {
 	received map[round.NodeID][]int // frames received from each node before the point
 	recorded map[round.NodeID][]int // channel state: recorded frames from each node
 	channels bool                   // the channel state is complete
+
+	flushed map[round.NodeID]flushed // with Config.Kernel, by sender
 }
 
 // traffic makes the guest of a node send frames at random times.
@@ -59,6 +63,10 @@ func (w *world) traffic(from round.NodeID) {
 func (w *world) sendFrame(from, to round.NodeID) {
 	l := w.links[linkID{from, to}]
 	l.sent++
+	if w.cfg.Kernel {
+		w.sendOnWire(from, to, l.sent)
+		return
+	}
 	fr := frame{from, l.sent, w.nodes[from].guest.epoch}
 	l.inFlight = append(l.inFlight, fr.number)
 	w.transmit(from, to, func() {
@@ -68,7 +76,12 @@ func (w *world) sendFrame(from, to round.NodeID) {
 }
 
 func (w *world) sendMarker(from, to round.NodeID, e round.Epoch) {
-	w.transmit(from, to, func() { w.nodes[to].takeMarker(from, e) })
+	l := w.links[linkID{from, to}]
+	count := l.sent
+	w.transmit(from, to, func() {
+		l.wire.tally.announced = count
+		w.nodes[to].takeMarker(from, e)
+	})
 }
 
 // transmit calls deliver when everything that was sent on the link before has arrived.
@@ -120,7 +133,7 @@ func (n *node) judge(fr frame) cut.Verdict {
 
 // record records a frame if it belongs to the channel state of the open cut.
 func (n *node) record(fr frame) {
-	if n.recorded != nil && n.judge(fr) == cut.Record {
+	if n.recorded != nil && n.flush.closed == nil && n.judge(fr) == cut.Record {
 		n.recorded[fr.from] = append(n.recorded[fr.from], fr.number)
 		n.w.stats.FramesRecorded++
 	}
@@ -174,6 +187,9 @@ func (n *node) closeChannels() {
 			return
 		}
 	}
+	if n.w.cfg.Kernel && !n.flushWires() {
+		return
+	}
 	for _, from := range n.members {
 		n.input(func() { n.member.MarkerFrom(e, from) })
 	}
@@ -187,6 +203,9 @@ func (w *world) checkChannel(e round.Epoch, from, to round.NodeID) error {
 	l := w.links[linkID{from, to}]
 	if !b.channels {
 		return fmt.Errorf("I11: epoch %d: %s recorded no channels", e, to)
+	}
+	if w.cfg.Kernel {
+		return w.checkWire(e, from, to)
 	}
 	next := 1
 	for _, number := range append(append([]int(nil), b.received[from]...), b.recorded[from]...) {

@@ -31,6 +31,7 @@ type node struct {
 	members  []round.NodeID               // members of the open cut
 	markers  map[round.NodeID]round.Epoch // epoch of the newest marker from each other node
 	recorded map[round.NodeID][]int       // frames recorded since the guest's point; nil: no recording
+	flush    flush                        // with Config.Kernel
 	saving   *image                       // image of the cut in progress
 	durable  map[round.Epoch]*image       // images in the repository
 	gatedAt  Time                         // when the present agent became responsible for resuming the guest
@@ -119,6 +120,7 @@ func (n *node) crash() {
 		if other != n.name {
 			n.w.breakLink(n.name, other)
 			n.w.breakLink(other, n.name)
+			n.wireFrom(other).tally = tally{}
 		}
 	}
 	n.w.after(n.w.some(restartAfter), n.boot)

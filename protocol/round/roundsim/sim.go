@@ -34,6 +34,9 @@ type Config struct {
 	StoreLoss, JournalBreak int // per write: the repository's answer is lost, the journal is not written
 	SlowStep                int // per action: it takes longer than the pause budget
 	Final                   int // per round: it is a final one
+
+	Kernel             bool // frames take the transport kernel
+	WireLoss, WireLate int  // per frame of that transport
 }
 
 // Storm returns a Config with random faults of many kinds. The seed determines it.
@@ -50,7 +53,8 @@ func Storm(seed uint64) Config {
 		CallLoss: some(200), CallDouble: some(200), LinkBreak: some(15),
 		MemberCrash: some(8), LeadCrash: some(6), Election: some(6), Cancellation: some(4),
 		StepFailure: some(30), StoreLoss: some(900), JournalBreak: some(200), SlowStep: some(30), Partition: some(8),
-		Final: some(700),
+		Final:  some(700),
+		Kernel: seed%4 == 3, WireLoss: some(50), WireLate: some(100),
 	}
 }
 
@@ -87,6 +91,7 @@ type Stats struct {
 	ColouredCuts, EarlyFrames, PatienceEnds, Orphans            int
 	AbortsStored, SettledCommits, SettledAborts, Partitions     int
 	Stays, Prolonged, Woken, RanOn, CommittedStays              int
+	FramesAwaited, FramesMissing, LateCuts                      int
 }
 
 // Add adds o to s.
@@ -119,6 +124,9 @@ func (s *Stats) Add(o Stats) {
 	s.Woken += o.Woken
 	s.RanOn += o.RanOn
 	s.CommittedStays += o.CommittedStays
+	s.FramesAwaited += o.FramesAwaited
+	s.FramesMissing += o.FramesMissing
+	s.LateCuts += o.LateCuts
 }
 
 // Run simulates one run. It returns an error for the first violation of an invariant, with the
@@ -142,7 +150,7 @@ func Run(cfg Config) (Stats, error) {
 func Shrink(cfg Config) Config {
 	knobs := []*int{
 		&cfg.CallLoss, &cfg.CallDouble, &cfg.LinkBreak, &cfg.Partition, &cfg.MemberCrash, &cfg.LeadCrash, &cfg.Election, &cfg.Cancellation,
-		&cfg.StepFailure, &cfg.StoreLoss, &cfg.JournalBreak, &cfg.SlowStep, &cfg.Final,
+		&cfg.StepFailure, &cfg.StoreLoss, &cfg.JournalBreak, &cfg.SlowStep, &cfg.Final, &cfg.WireLoss, &cfg.WireLate,
 	}
 	// lower sets a knob to a value, unless the run then succeeds.
 	lower := func(knob *int, to int) bool {
@@ -200,7 +208,7 @@ func newWorld(cfg Config) *world {
 		w.nodes[from] = n
 		for _, to := range w.names {
 			if from != to {
-				w.links[linkID{from, to}] = &link{}
+				w.links[linkID{from, to}] = &link{wire: wire{spoilt: map[int]bool{}}}
 			}
 		}
 	}

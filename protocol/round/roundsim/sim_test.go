@@ -52,14 +52,18 @@ func TestStorm(t *testing.T) {
 // that never does anything would satisfy all invariants.
 func TestCalm(t *testing.T) {
 	for nodes := 1; nodes <= 5; nodes++ {
-		for s := range uint64(20) {
+		for s := range uint64(40) {
 			cfg := roundsim.Calm(s, nodes)
+			cfg.Kernel = s >= 20
 			stats, err := roundsim.Run(cfg)
 			if err != nil {
 				t.Fatalf("%d nodes: %v", nodes, err)
 			}
 			if stats.Committed != cfg.Rounds || stats.Aborted != 0 {
 				t.Fatalf("%d nodes, seed %d: %d of %d rounds committed, %d aborted", nodes, s, stats.Committed, cfg.Rounds, stats.Aborted)
+			}
+			if stats.FramesMissing != 0 {
+				t.Fatalf("%d nodes, seed %d: %d frames are missing", nodes, s, stats.FramesMissing)
 			}
 			if stats.PatienceEnds != 0 {
 				t.Fatalf("%d nodes, seed %d: %d frames were delivered early, before a guest's point", nodes, s, stats.PatienceEnds)

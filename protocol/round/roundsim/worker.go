@@ -60,6 +60,7 @@ func (n *node) carryOut(a round.Action) (answer func(), failure string) {
 	switch a.Kind {
 	case round.PrepareGuests:
 		n.saving, n.recorded, n.cutOpen, n.members = nil, nil, e, a.Members
+		n.flush = flush{}
 		n.closeChannels()
 		answer = func() { n.member.GuestsPrepared(e) }
 	case round.StopGuests:
@@ -77,6 +78,10 @@ func (n *node) carryOut(a round.Action) (answer func(), failure string) {
 		answer = func() { n.member.GuestsCut(e) }
 	case round.SendMarkers:
 		failure = n.sendMarkers(e, a.Members)
+		if w.cfg.Kernel {
+			n.flush.marked, n.flush.peers = true, a.Members
+			w.after(0, n.closeChannels)
+		}
 	case round.SaveState:
 		n.saving = n.takeImage()
 		w.check.Saved(n.name, e)
@@ -152,7 +157,7 @@ func (n *node) takeImage() *image {
 }
 
 func (n *node) recordChannels() {
-	n.saving.channels = true
+	n.saving.channels, n.saving.flushed = true, n.flush.closed
 	if n.recorded != nil {
 		n.saving.recorded = n.recorded
 	}
@@ -176,5 +181,6 @@ func (n *node) run() {
 // endCut ends the open cut, and delivers the frames that waited for the guest's point.
 func (n *node) endCut() {
 	n.cutOpen, n.members, n.recorded, n.guest.early = 0, nil, nil, 0
+	n.flush = flush{}
 	n.deliver()
 }
