@@ -37,7 +37,10 @@ directory, if it has one. Files below the current directory that its arguments
 name are copied, too.`
 
 // containerFlags describe the guests of a job without a specification.
-type containerFlags struct{ upspec.Job }
+type containerFlags struct {
+	upspec.Job
+	transport string
+}
 
 func (f *containerFlags) add(c *cobra.Command) {
 	c.Flags().StringVar(&f.Memory, "memory", "", "`SIZE` of each container's memory")
@@ -45,10 +48,11 @@ func (f *containerFlags) add(c *cobra.Command) {
 	c.Flags().StringVar(&f.CPU, "cpu", "", "CPU `MODEL` of QEMU for each container, or host")
 	c.Flags().StringVar(&f.DiskSize, "disk-size", "", "`SIZE` of each container's disk")
 	c.Flags().StringVar(&f.App, "app", "", "`NAME` of an app in a SIF")
+	c.Flags().StringVar(&f.transport, "transport", "auto", "`KIND` of network: auto, kernel or switch")
 }
 
 func (*containerFlags) check(c *cobra.Command) error {
-	for _, name := range []string{"memory", "vcpus", "cpu", "disk-size", "app"} {
+	for _, name := range []string{"memory", "vcpus", "cpu", "disk-size", "app", "transport"} {
 		if c.Flags().Changed(name) && !c.Flags().Changed("container") {
 			return errors.New(c.CommandPath() + ": --" + name + " needs --container")
 		}
@@ -126,6 +130,10 @@ func (c *containers) runs(b booted) {
 func (r *runner) resolve(ctx context.Context, s *spec.Spec) (*containers, error) {
 	written, err := s.Encode()
 	if err != nil {
+		return nil, err
+	}
+	// written must not depend on the transport, or a job of an earlier release would not recognise its note.
+	if err := r.applyTransport(s); err != nil {
 		return nil, err
 	}
 	use := plan.Job
