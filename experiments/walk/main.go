@@ -40,6 +40,7 @@ type options struct {
 	bundle             string
 	cover              string   // the directory with the sum of the coverage; empty: it is not measured
 	with               []string // the traits that each seed has
+	moves              []string // replace those that the seeds would draw
 	repeat             string   // the flags that a repetition of one seed needs
 }
 
@@ -73,17 +74,18 @@ func parse(args []string, stderr io.Writer) (o options, asJSON bool, err error) 
 	with := flags.String("with", "", "`settings` for all seeds, with commas: "+strings.Join(plan.Traits(), ", "))
 	without := flags.String("without", "", "settings and `steps` to leave out: "+strings.Join(optionalSteps(), ", "))
 	favour := flags.String("favour", "", "`steps` to take often, with commas")
+	moves := flags.String("moves", "", "take only these `moves`, in their order, such as checkpoint+cancel,rollback")
 	asJSON, err = result.ParseFlags(flags, args, func() error {
 		isComma := func(c rune) bool { return c == ',' }
 		o.Without, o.Favour = strings.FieldsFunc(*without, isComma), strings.FieldsFunc(*favour, isComma)
-		o.with = strings.FieldsFunc(*with, isComma)
+		o.with, o.moves = strings.FieldsFunc(*with, isComma), strings.FieldsFunc(*moves, isComma)
 		if o.Kernel != "" || o.bundle != "" {
 			o.Without = append(o.Without, contained)
 		}
 		return o.check()
 	})
 	flags.Visit(func(f *flag.Flag) {
-		if slices.Contains(strings.Fields("fermata guest guest-dir accel slow ceph with without favour"), f.Name) {
+		if slices.Contains(strings.Fields("fermata guest guest-dir accel slow ceph with without favour moves"), f.Name) {
 			o.repeat += fmt.Sprintf(" -%s=%s", f.Name, f.Value)
 		}
 	})
@@ -115,6 +117,11 @@ func (o options) check() (err error) {
 	for _, name := range o.Favour {
 		if !slices.Contains(walker.Names(), name) {
 			err = errors.Join(err, fmt.Errorf("-favour %s: want some of %s", name, strings.Join(walker.Names(), ", ")))
+		}
+	}
+	for _, m := range plan.Script(o.Seed, o.moves) {
+		if wrong := walker.CheckMove(m); wrong != nil {
+			err = errors.Join(err, fmt.Errorf("-moves: %w", wrong))
 		}
 	}
 	for _, name := range o.with {

@@ -49,7 +49,7 @@ func prepared(t *testing.T, args ...string) options {
 func TestWalk(t *testing.T) {
 	const enough = 25
 	o := prepared(t, "-for", "1m", "-at-least", strconv.Itoa(enough), "-seeds", "100", "-steps", "50",
-		"-without", contained+",busy,disk-repository,cgroups,deaf-guest,power-off,tight-pause")
+		"-without", contained+",busy,disk-repository,cgroups,deaf-guest,power-off,tight-pause,overdue,outcast")
 	r, err := walkSeeds(t.Context(), o, t.Output())
 	r.print(t.Output())
 	if err != nil {
@@ -158,7 +158,7 @@ func TestWalk_FindsWhatIsWrong(t *testing.T) {
 func TestParse(t *testing.T) {
 	for _, line := range []string{
 		"-steps 0", "-accel xen", "-without nothing", "-without checkpoint",
-		"-fermata /nope", "-favour nothing",
+		"-fermata /nope", "-favour nothing", "-moves nothing", "-moves cancel", "-moves checkpoint+adopt",
 	} {
 		if _, _, err := parse(strings.Fields(line), io.Discard); err == nil {
 			t.Errorf("%s was accepted", line)

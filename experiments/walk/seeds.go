@@ -87,7 +87,7 @@ func (o options) nth(i int) walker.Config {
 	if cfg.Seed += uint64(i); i > 0 {
 		cfg.AtLeast = 0
 	}
-	cfg.Settings = plan.Choose(cfg.Seed, o.with, o.Without)
+	cfg.Settings, cfg.Script = plan.Choose(cfg.Seed, o.with, o.Without), plan.Script(cfg.Seed, o.moves)
 	return cfg
 }
 

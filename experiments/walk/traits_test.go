@@ -1,7 +1,9 @@
 package main
 
 import (
+	"fmt"
 	"io"
+	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -35,14 +37,32 @@ func TestSeeds_WithAndWithout(t *testing.T) {
 	}
 }
 
+func TestSeeds_MovesWithWishes(t *testing.T) {
+	o, _, err := parse([]string{"-moves", "prune,rollback+failpoint:--lazy:create"}, io.Discard)
+	script := o.nth(0).Script
+	if err != nil || fmt.Sprint(script) != "[prune rollback + failpoint]" {
+		t.Fatalf("the moves are %v, %v", script, err)
+	}
+	r := rand.New(rand.NewPCG(1, 1))
+	for range 20 {
+		equal := plan.Prefer(r, script[1].Wishes, "", "--lazy-disks", "--lazy")
+		containing := plan.Prefer(r, script[1].Wishes, "after-stop", "after-create")
+		if equal != "--lazy" || containing != "after-create" {
+			t.Fatalf("the wishes %v choose %q and %q", script[1].Wishes, equal, containing)
+		}
+	}
+}
+
 // rareSteps are those that few moves of a seed draw, each with a seed of its move that leads far.
 var rareSteps = []plan.Move{
 	{Step: "upgrade", Seed: 1}, {Step: "checkpoint", Beside: []string{"deaf-guest"}}, {Step: "inject-filtered"},
 	{Step: "power-off", Seed: 1}, {Step: "mistakes"}, {Step: "tight-pause"}, {Step: "odd-machine"}, {Step: "uplink"},
 	{Step: "bridged"}, {Step: "adopt"}, {Step: "remove-image"}, {Step: "damage-pack"}, {Step: "move-base"},
+	{Step: "firmware"}, {Step: "trace"}, {Step: "repeat"}, {Step: "direct"}, {Step: "overdue"}, {Step: "outcast"},
+	{Step: "checkpoint", Beside: []string{"ambush"}, Wishes: []string{"before-persist", "kill-qemu"}},
 }
 
-// TestLong_WalkRareSteps takes each rare step once, with guests that have all traits. It takes about 2 minutes.
+// TestLong_WalkRareSteps takes each rare step once, with guests that have all traits. It takes about 4 minutes.
 func TestLong_WalkRareSteps(t *testing.T) {
 	cfg := prepared(t, "-with", "busy,large-frames,two-vcpus,cards,excluded-memory,avx,small-thresholds,cgroups").nth(0)
 	cfg.Settings.Disks, cfg.Script = []plan.Disk{plan.External}, rareSteps

@@ -17,7 +17,8 @@ const released, lacking = "7b2673fe", "renew,base-outage,move-base,power-off"
 
 // Steps and settings that only take time, for bugs that do not need them.
 const (
-	slow  = "campaign-run,campaign-explore,campaign-crashes,etcd-restore,freeze,cut-off,kill-node,lose-leader"
+	slow = "campaign-run,campaign-explore,campaign-crashes,etcd-restore,freeze,cut-off,kill-node,lose-leader," +
+		"ambush,outcast,overdue,direct,repeat,firmware,trace"
 	heavy = "busy,large-frames,two-vcpus,four-vcpus,cards," + slow
 )
 

@@ -141,6 +141,12 @@ storage: {compression: %s, mib_per_s: %d}
 		if s.Spill { // state_dir is in memory, and the file has no name
 			node.Settings += fmt.Sprintf("spill_dir: %s\nspill_mib: %d\n", rig.Spill, s.SpillMiB)
 		}
+		if s.Monitored {
+			node.Settings += "metrics: {listen: '127.0.0.1:7490', plaintext: true}\n"
+		}
+		if s.PlainFabric {
+			node.Settings += "fabric_plaintext: true\n"
+		}
 		nodes = append(nodes, node)
 	}
 	return nodes

@@ -76,7 +76,7 @@ var disturbances = []disturbance{
 	{"campaign-run campaign-explore campaign-crashes", Foils, Either(Busy, noRoom)},
 
 	{"inject-wire inject-filtered", 0, Either(Busy, noLogin)},
-	{"deaf-guest", 0, Overdue}, // a cut waits for it
+	{"deaf-guest", 0, Either(Overdue, Mentions("too many frames in flight"))}, // a cut waits for it, while it sends
 	{"spill-fails", Foils, Mentions("spill")},
 	{"kill-gateway", Lingers, Either(noLogin, Mentions("gateway"))},
 	{"inject-guest inject-freeze inject-disk inject-reset lose-writes reboot kill-sentry", Holds | Foils, Gone},

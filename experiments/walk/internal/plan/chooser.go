@@ -43,11 +43,37 @@ type Option struct {
 type Move struct {
 	Step   string
 	Beside []string
-	Seed   uint64 // for all choices within the move
-	Sequel bool   // it works on the cluster of the move before
+	Seed   uint64   // for all choices within the move
+	Wishes []string // words of the choices that its steps prefer
+	Sequel bool     // it works on the cluster of the move before
 }
 
 func (m Move) String() string { return strings.Join(append([]string{m.Step}, m.Beside...), " + ") }
+
+// Script returns the moves with these names, such as "checkpoint+failpoint:after-stop:error". Wishes follow the colons.
+// The seed decides the other choices within the moves.
+func Script(seed uint64, names []string) (moves []Move) {
+	r := rand.New(rand.NewPCG(seed, movesStream))
+	for _, name := range names {
+		parts := strings.Split(strings.TrimSpace(name), ":")
+		steps := strings.Split(parts[0], "+")
+		moves = append(moves, Move{Step: steps[0], Beside: steps[1:], Wishes: parts[1:], Seed: r.Uint64()})
+	}
+	return moves
+}
+
+// Prefer is Pick, unless a choice equals a wish or else contains one.
+func Prefer[T ~string](r *rand.Rand, wishes []string, choices ...T) T {
+	drawn := Pick(r, choices...)
+	for _, fits := range []func(choice, wish string) bool{strings.EqualFold, strings.Contains} {
+		for _, wish := range wishes {
+			if i := slices.IndexFunc(choices, func(c T) bool { return fits(string(c), wish) }); i >= 0 {
+				return choices[i]
+			}
+		}
+	}
+	return drawn
+}
 
 // Chooser draws the moves of a seed.
 type Chooser struct {

@@ -40,6 +40,8 @@ type Settings struct {
 
 	RepositoryOnDisk bool
 	Cgroups          bool // where the machine allows them
+	Monitored        bool // the agents keep metrics and debug logs
+	PlainFabric      bool // the links between nodes have no TLS
 	SmallThresholds  bool // see package threshold
 
 	Guests   int

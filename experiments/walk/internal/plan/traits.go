@@ -39,6 +39,8 @@ var traits = []trait{
 	}},
 	{"disk-repository", 6, func(s *Settings, _ *rand.Rand) { s.RepositoryOnDisk = true }},
 	{"cgroups", 3, func(s *Settings, _ *rand.Rand) { s.Cgroups = true }},
+	{"monitored", 4, func(s *Settings, _ *rand.Rand) { s.Monitored = true }},
+	{"plain-fabric", 6, func(s *Settings, _ *rand.Rand) { s.PlainFabric = true }},
 	{"huge-pages", 0, func(s *Settings, _ *rand.Rand) { s.Nodes = []Memory{Anonymous, Huge, Anonymous} }},
 }
 

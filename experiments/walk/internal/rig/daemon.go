@@ -41,6 +41,9 @@ func (h *Host) runDaemon(ctx context.Context) error {
 	}
 	defer log.Close()
 	cmd := h.command(ctx, h.rig.cfg.Fermata, string(h.role), "--config", h.rig.Path(h.Name+".yaml"))
+	if h.rig.cfg.Debug && h.role == Agent {
+		cmd.Args = append(cmd.Args, "--log-level", "debug")
+	}
 	cmd.Env = append(os.Environ(), failpoint.DirEnv+"="+h.rig.Path(failpointsDir))
 	cmd.Stdout, cmd.Stderr = log, log
 	h.down.Lock()

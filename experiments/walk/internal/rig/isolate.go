@@ -32,13 +32,18 @@ func Isolated(ctx context.Context) (*exec.Cmd, error) {
 // IsIsolated reports whether Isolated has started this process.
 func IsIsolated() bool { return os.Getenv(isolatedEnv) != "" && os.Getppid() == 1 }
 
+// enterScript gives the hub fixed addresses, from which the walk itself calls the nodes.
+const enterScript = `mount -t proc proc /proc
+ip link add hub up address 02:00:00:00:00:fe type bridge
+ip address add 10.99.0.254/24 dev hub
+ip link add outside up type bridge`
+
 // enter makes the new namespaces usable.
 func enter() error {
 	if !IsIsolated() {
 		return errors.New("a rig needs namespaces of its own")
 	}
-	return run(exec.Command("sh", "-ec",
-		"mount -t proc proc /proc; ip link add hub up type bridge; ip link add outside up type bridge"))
+	return run(exec.Command("sh", "-ec", enterScript))
 }
 
 // run runs a tool, and returns its output as part of an error.

@@ -29,6 +29,7 @@ type Config struct {
 	Dir     string // for the logs; exists
 	Lease   time.Duration
 	Encrypt bool
+	Debug   bool   // the agents log at that level
 	Ceph    bool   // the repository is on CephFS, and not on a tmpfs
 	OnDisk  bool   // it is in Dir
 	Cgroup  string // a control group in which the nodes make those of their guests; optional

@@ -63,6 +63,9 @@ func (a *act) waitForRoom() error {
 	if err := cmp.Or(a.awaitState(api.ClusterState_CLUSTER_STATE_WAITING), a.checkEnded()); err != nil {
 		return err
 	}
+	if err := a.mustRefuseAll("checkpoint $", "cluster start $", "cluster delete $"); err != nil {
+		return err
+	}
 	if err := a.run("%s", back); err != nil {
 		return err
 	}

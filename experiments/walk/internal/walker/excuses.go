@@ -29,10 +29,14 @@ func (a *act) isUpset() bool {
 }
 
 // allowStandFor gives all guests leave to stand since a step began, if it can hold them. A cut waits for its budget at
-// most, and a final round for its lease.
+// most, and a final round for its lease. After Ctrl-C or an agent's restart, the coordinator is there to end both.
 func (w *walker) allowStandFor(step string, begun time.Time) {
+	more := w.pauseBudget() + stayLease
+	if slices.Contains([]string{"cancel", "kill-agent", "upgrade"}, step) {
+		more = 0
+	}
 	if excuse.Holds.Of(step) {
-		w.allowStand(model.Leave{Span: model.Span{From: begun}, Apart: true}, w.pauseBudget()+stayLease)
+		w.allowStand(model.Leave{Span: model.Span{From: begun}, Apart: true}, more)
 	}
 }
 

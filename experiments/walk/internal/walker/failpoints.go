@@ -51,10 +51,7 @@ func (a *act) strike(points []failpoint.Point, actions ...string) error {
 	if len(points) == 0 {
 		return errSkipped
 	}
-	point, h := plan.Pick(a.rand, points...), a.busyNode()
-	if isLeaders(point) {
-		h = a.rig.Head
-	}
+	point, h := a.pointOf(points)
 	held, action := a.newHold(h), a.pick(actions...)
 	if action == holding {
 		action = held.action()
@@ -83,6 +80,15 @@ func (a *act) strike(points []failpoint.Point, actions ...string) error {
 	return nil
 }
 
+// pointOf chooses a point, and a host whose daemon may reach it.
+func (a *act) pointOf(points []failpoint.Point) (failpoint.Point, *rig.Host) {
+	point, h := plan.Prefer(a.rand, a.wishes, points...), a.busyNode()
+	if isLeaders(point) {
+		h = a.rig.Head
+	}
+	return point, h
+}
+
 // hold keeps a daemon at a failpoint.
 type hold struct {
 	host *rig.Host
@@ -98,6 +104,16 @@ func (h hold) at(p failpoint.Point) error { return h.host.Arm(string(p) + "=" + 
 func (h hold) reached() bool {
 	_, err := os.Stat(h.file)
 	return err == nil
+}
+
+// awaitHold lets the first step begin, and reports whether it comes to the hold.
+func (a *act) awaitHold(h hold) bool {
+	for a.ready(); !h.reached(); a.sleep(10 * time.Millisecond) {
+		if a.isOver() {
+			return false
+		}
+	}
+	return true
 }
 
 // open ends the hold. A daemon that has only just come to the point fails to create its file, and so goes on.

@@ -90,20 +90,25 @@ func kill(role rig.Role) func(*act) error {
 	return func(a *act) error {
 		hosts := a.rig.Hosts()
 		for _, i := range a.rand.Perm(len(hosts)) {
-			if hosts[i].Kill(role) {
-				if role == rig.Agent {
-					a.away(hosts[i], "killed")
-				} else {
-					a.harmed(hosts[i], "killed")
-				}
-				a.note(func(t *turn) {
-					t.mayFall, t.Lossy = t.mayFall || role == rig.QEMU, t.Lossy || role == rig.DataPlane
-				})
+			if a.killOn(hosts[i], role) == nil {
 				return nil
 			}
 		}
 		return errSkipped
 	}
+}
+
+func (a *act) killOn(h *rig.Host, role rig.Role) error {
+	switch {
+	case !h.Kill(role):
+		return errSkipped
+	case role == rig.Agent:
+		a.away(h, "killed")
+	default:
+		a.harmed(h, "killed")
+	}
+	a.note(func(t *turn) { t.mayFall, t.Lossy = t.mayFall || role == rig.QEMU, t.Lossy || role == rig.DataPlane })
+	return nil
 }
 
 // killFiller first makes sure that there is one, unless it disturbs another step.

@@ -51,9 +51,10 @@ func (a *act) injection(verb, id string) (injected, error) {
 }
 
 func (a *act) injectWire() error {
-	fault := a.pick("hold", "delay --delay 200ms") // these put frames in flight, and must lose none
-	if a.oneIn(3) {
-		fault = a.pick("drop", "duplicate", "corrupt", "reorder", "partition", "bandwidth --rate 4KiB")
+	whole := []string{"hold", "delay --delay 200ms"} // these put frames in flight, and must lose none
+	fault := a.pick(append(slices.Repeat(whole, 6),
+		"drop", "duplicate", "corrupt", "reorder", "partition", "bandwidth --rate 4KiB")...)
+	if !slices.Contains(whole, fault) {
 		a.note(func(t *turn) { t.Lossy = true })
 	}
 	return a.inject(a.pick(a.guests...), fault+" --for 2s")

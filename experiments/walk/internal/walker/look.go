@@ -14,6 +14,7 @@ import (
 
 	"fermata/coordinator/history"
 	"fermata/experiments/walk/internal/model"
+	"fermata/experiments/walk/internal/visit"
 	"fermata/protocol/api"
 )
 
@@ -181,7 +182,7 @@ func (w *walker) noteEvent(e *api.HistoryEntry) {
 	case "checkpoint-dropped":
 		t.Dropped = append(t.Dropped, e.GetText())
 	case history.Damage:
-		if !strings.HasPrefix(e.GetCluster(), harmedPrefix) {
+		if !strings.HasPrefix(e.GetCluster(), visit.HarmedPrefix) {
 			t.Damage = append(t.Damage, "an event says: "+e.GetText())
 		}
 	case history.NodeLost:

@@ -17,7 +17,8 @@ var wrongCommands = []string{
 	"rollback $ --from $@999999", "rollback $ --on g1=nowhere", "rollback $ --on nobody=n1", "branch $@999999 --as fresh",
 	"checkpoints delete $@999999", "checkpoints drain nobody", "cluster stop nobody", "cluster delete nobody",
 	"inject $ drop --guests nobody --for 1s", "inject $ drop --network nowhere --for 1s", "node drain nowhere",
-	"adopt nobody g1=n1:/run/lock/nothing.qmp",
+	"adopt nobody g1=n1:/run/lock/nothing.qmp", "adopt nobody g1=n1:/etc/passwd", "checkpoints verify $@999999",
+	"rollback $ --dry-run --from $@999999", "checkpoint $ --then stop --cut coloured", "trace $ --network nowhere",
 }
 
 // wrongKeys are those of a guest that no node can start.
@@ -38,15 +39,18 @@ var wrongKeys = []string{
 func (a *act) mistakes() error {
 	lines := slices.Clone(wrongCommands)
 	if id := a.recent(a.stable()); id != "" {
-		lines = append(lines, "branch "+id+" --as $")
+		lines = append(lines, "branch "+id+" --as $", "branch "+id+" --as job-1-a")
+	}
+	for _, c := range a.model.Checkpoints(a.cluster) {
+		if c.Transient && len(a.turn.Ticking) == 0 { // a schedule would drain it
+			lines = append(lines, "branch "+c.ID+" --as fresh", "checkpoints delete "+c.ID)
+		}
 	}
 	if !a.Settings.Container { // they have no guest agent
 		lines = append(lines, "rollback $ --step-clock")
 	}
-	for range 5 {
-		if err := a.mustRefuse(strings.ReplaceAll(a.pick(lines...), "$", a.cluster)); err != nil {
-			return err
-		}
+	if err := a.mustRefuseAll(lines...); err != nil {
+		return err
 	}
 	for range 3 {
 		if err := a.visitor(a.newName(visitorPrefix)).startWrong(plan.Pick(a.rand, wrongKeys...)); err != nil {
@@ -72,6 +76,16 @@ func (a *act) startWrong(keys string) error {
 func isFinal(r *excuse.Refusal) bool {
 	return r.Status > 1 && !excuse.Exits(excuse.StatusDeadline, excuse.StatusUnknown)(r) &&
 		!r.Says(excuse.StatusBusy, "in progress")
+}
+
+// mustRefuseAll is mustRefuse for lines in which $ stands for the cluster.
+func (a *act) mustRefuseAll(lines ...string) error {
+	for _, line := range lines {
+		if err := a.mustRefuse(strings.ReplaceAll(line, "$", a.cluster)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // mustRefuse runs a command that must fail with a status that tells why.

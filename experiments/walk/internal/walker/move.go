@@ -50,7 +50,7 @@ func (w *walker) move(ctx context.Context, m plan.Move) error {
 	} else if r.IntN(2) == 0 {
 		cluster = other.GetName()
 	}
-	w.subject = cluster
+	w.subject, w.wishes = cluster, m.Wishes
 	all := []step{stepNamed(m.Step)}
 	wants := all[0].traits
 	for _, name := range m.Beside {
@@ -219,7 +219,7 @@ func (a *act) isOver() bool {
 
 func (a *act) oneIn(n int) bool { return a.rand.IntN(n) == 0 }
 
-func (a *act) pick(choices ...string) string { return plan.Pick(a.rand, choices...) }
+func (a *act) pick(choices ...string) string { return plan.Prefer(a.rand, a.wishes, choices...) }
 
 // await repeats attempt until it succeeds or finds something. If patience ends first, that is a finding of this kind.
 func (w *walker) await(ctx context.Context, kind model.Kind, attempt func() error) error {

@@ -24,7 +24,7 @@ func (a *act) powerOff() error {
 	if a.Settings.Container {
 		return errSkipped
 	}
-	if a.oneIn(4) {
+	if a.pick("all", "one", "one", "one") == "all" {
 		victims = c.GetGuests()
 	}
 	a.note(func(t *turn) { t.Lossy, t.mayFall = true, t.mayFall || a.shared })
@@ -43,10 +43,11 @@ func (a *act) powerOff() error {
 	if len(victims) == len(a.guests) {
 		return a.drainNode()
 	}
-	then := []func() error{a.relocateToNewest, a.relocateToNewest, a.drainNode, a.final, func() error {
-		return a.saveWithout(victims[0])
-	}}
-	return inTurn(a.checkpoint, then[a.rand.IntN(len(then))])
+	then := map[string]func() error{
+		"move": a.relocateToNewest, "node-drain": a.drainNode, "final": a.final,
+		"kill-node": func() error { return a.saveWithout(victims[0]) },
+	}
+	return inTurn(a.checkpoint, then[a.pick("move", "move", "node-drain", "final", "kill-node")])
 }
 
 func (a *act) relocateToNewest() error { return a.restore("rollback", "", a.loading()+a.placement()) }
@@ -78,13 +79,7 @@ func (a *act) saveWithout(finished *api.GuestStatus) error {
 	a.away(n, "power cut")
 	a.note(func(t *turn) { t.mayFall = true })
 	powerOn, err := n.PowerOff(a.ctx)
-	err = cmp.Or(err, a.await(a.ctx, model.Stuck, func() error {
-		info, err := ask(a.ctx, a.walker, api.OperatorClient.GetNode, &api.GetNodeRequest{Name: n.Name})
-		if err == nil && info.GetAlive() {
-			err = errors.New("a node without power counts as alive")
-		}
-		return err
-	}))
+	err = cmp.Or(err, a.awaitLost(n))
 	if a.disturbed = time.Now(); err == nil {
 		err = a.take()
 	}

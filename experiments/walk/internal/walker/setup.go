@@ -64,7 +64,7 @@ func (w *walker) rigConfig() rig.Config {
 	s := w.Settings
 	cfg := rig.Config{
 		Fermata: w.Fermata, Dir: w.Dir, Lease: w.lease(), Encrypt: s.Encrypt, TierMiB: s.TierMiB, NodeMiB: 1536,
-		Ceph: w.Ceph, OnDisk: s.RepositoryOnDisk && !w.Ceph, Cgroup: w.Cgroup,
+		Ceph: w.Ceph, OnDisk: s.RepositoryOnDisk && !w.Ceph, Cgroup: w.Cgroup, Debug: s.Monitored,
 	}
 	if s.Container {
 		cfg.NodeMiB, cfg.ContainerKernel = 6144, sources.Kernel

@@ -26,10 +26,8 @@ func (a *act) slowStorage() error {
 	if err := h.at(plan.Pick(a.rand, failpoint.AgentBeforePersist, failpoint.AgentAfterPersist)); err != nil {
 		return err
 	}
-	for a.ready(); !h.reached(); a.sleep(10 * time.Millisecond) {
-		if a.isOver() {
-			return cmp.Or(h.release(), errSkipped)
-		}
+	if !a.awaitHold(h) {
+		return cmp.Or(h.release(), errSkipped)
 	}
 	a.log("  %s stores slowly", slow.Name)
 	a.sleep(a.lease() / 3) // the others finish

@@ -1,11 +1,13 @@
 package walker
 
 import (
+	"fmt"
 	"slices"
 
 	"fermata/experiments/walk/internal/campaign"
 	"fermata/experiments/walk/internal/plan"
 	"fermata/experiments/walk/internal/rig"
+	"fermata/experiments/walk/internal/visit"
 	"fermata/protocol/failpoint"
 )
 
@@ -71,6 +73,7 @@ var steps = []step{
 	{"node-leave", plan.Work, 5, claims | undrained | onTier | onRepo | onFinal, plannedPoints, (*act).leave},
 	{"no-room", plan.Work, 5, claims | undrained | onRound | onRepo | onFinal, plannedPoints, (*act).waitForRoom},
 	{"short-notice", plan.Solo, 1, 0, nil, (*act).shortNotice},
+	{"overdue", plan.Solo, 1, 0, nil, (*act).overdue},
 	{"delete-cluster", plan.Work, 4, saved | undrained | claims | onRepo, drainPoints, (*act).deleteCluster},
 	{"down", plan.Work, 4, saved | undrained | claims | onRepo | onLazy, drainPoints, (*act).down},
 	{"reboot", plan.Work, 3, onRound, nil, (*act).reboot},
@@ -78,12 +81,16 @@ var steps = []step{
 	{"move-base", plan.Solo, 2, 0, nil, (*act).moveBase},
 	{"mistakes", plan.Solo, 2, saved, nil, (*act).mistakes},
 
-	{"tight-pause", plan.Solo, 1, 0, nil, (*act).tightPause},
-	{"odd-machine", plan.Solo, 1, 0, nil, (*act).oddMachine},
-	{"uplink", plan.Solo, 1, 0, nil, (*act).uplink},
-	{"bridged", plan.Solo, 1, 0, nil, (*act).bridged},
-	{"adopt", plan.Solo, 1, 0, nil, (*act).adopt},
-	{"remove-image", plan.Solo, 1, 0, nil, (*act).loseStoredImage},
+	{"tight-pause", plan.Solo, 1, 0, nil, visiting(visit.TightPause)},
+	{"odd-machine", plan.Solo, 1, 0, nil, visiting(visit.OddMachine)},
+	{"firmware", plan.Solo, 1, 0, nil, visiting(visit.Firmware)},
+	{"trace", plan.Solo, 1, 0, nil, visiting(visit.Trace)},
+	{"repeat", plan.Solo, 1, 0, nil, visiting(visit.Repeat)},
+	{"direct", plan.Solo, 1, 0, nil, (*act).callDirectly},
+	{"uplink", plan.Solo, 1, 0, nil, visiting(visit.Uplink)},
+	{"bridged", plan.Solo, 1, 0, nil, visiting(visit.Bridged)},
+	{"adopt", plan.Solo, 1, 0, nil, visiting(visit.Adopt)},
+	{"remove-image", plan.Solo, 1, 0, nil, visiting(visit.LoseStoredImage)},
 	{"damage-pack", plan.Solo, 1, 0, nil, (*act).damagePack},
 
 	{"delete", plan.Work, 8, saved | onRepo, nil, (*act).deleteCheckpoint},
@@ -119,6 +126,7 @@ var steps = []step{
 	{"failpoint", plan.Rider, 24, leads | onRound, nil, (*act).failAtPoint},
 	{"lose-leader", plan.Rider, 24, staple | leads | onLazy | onFinal, nil, (*act).loseLeader},
 	{"slow-storage", plan.Rider, 48, staple | leads | onFinal, nil, (*act).slowStorage},
+	{"ambush", plan.Rider, 12, leads | onRound | onLazy, nil, (*act).ambush},
 	{"spill-fails", plan.Rider, 12, leads | onRound, nil, (*act).failSpill},
 	{"deaf-guest", plan.Fault, 4, lasts | onRound, nil, (*act).deafGuest},
 	{"upgrade", plan.Fault, 5, onRound, nil, (*act).upgrade},
@@ -131,6 +139,7 @@ var steps = []step{
 	{"kill-sentry", plan.Fault, 1, 0, nil, (*act).killSentry},
 	{"kill-qemu", plan.Fault, 4, saved, nil, kill(rig.QEMU)},
 	{"kill-node", plan.Fault, 3, saved | onTier, nil, (*act).killNode},
+	{"outcast", plan.Solo, 1, 0, nil, (*act).outcast},
 	{"freeze", plan.Fault, 2, lasts, nil, (*act).freeze},
 	{"cut-off", plan.Fault, 3, lasts, nil, (*act).cutOff},
 	{"tier-full", plan.Fault, 6, lasts | tiered | onTier, nil, fill(rig.Tier)},
@@ -155,6 +164,22 @@ func Names() (names []string) {
 		names = append(names, s.name)
 	}
 	return names
+}
+
+// CheckMove returns an error unless the steps of a move exist, and can be taken together.
+func CheckMove(m plan.Move) error {
+	for i, name := range append([]string{m.Step}, m.Beside...) {
+		if !slices.Contains(Names(), name) {
+			return fmt.Errorf("there is no step %q", name)
+		}
+		switch role := stepNamed(name).role; {
+		case i == 0 && role == plan.Rider:
+			return fmt.Errorf("%s only disturbs another step", name)
+		case len(m.Beside) > 0 && (role == plan.Solo || i == 0 && role != plan.Work):
+			return fmt.Errorf("nothing may disturb %s", name)
+		}
+	}
+	return nil
 }
 
 func stepNamed(name string) step {

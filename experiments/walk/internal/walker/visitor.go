@@ -1,21 +1,20 @@
 package walker
 
 import (
-	"errors"
-	"fmt"
+	"context"
 	"os"
 	"time"
 
+	"fermata/coordinator/history"
 	"fermata/experiments/walk/internal/blueprint"
-	"fermata/experiments/walk/internal/excuse"
 	"fermata/experiments/walk/internal/guest"
 	"fermata/experiments/walk/internal/model"
-	"fermata/experiments/walk/internal/plan"
+	"fermata/experiments/walk/internal/visit"
 	"fermata/protocol/api"
 )
 
 // A visitor is a cluster that lives for one step. It has what most other steps could not work with.
-const visitorPrefix = "visitor"
+const visitorPrefix = visit.Prefix
 
 // newVisitor describes a cluster of small guests with the seed's shape, and no disks.
 func (a *act) newVisitor(prefix string) blueprint.Cluster {
@@ -24,15 +23,7 @@ func (a *act) newVisitor(prefix string) blueprint.Cluster {
 	return b
 }
 
-// inTurn calls the parts of a step until one fails.
-func inTurn(parts ...func() error) error {
-	for _, part := range parts {
-		if err := part(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
+func inTurn(parts ...func() error) error { return visit.InTurn(parts...) }
 
 // visitor returns the act for the work on a visitor.
 func (a *act) visitor(name string) *act {
@@ -83,94 +74,39 @@ func (a *act) backAndQuestion() error {
 	return a.question()
 }
 
-var tooTight = excuse.Either(excuse.Mentions("budget|waited too long|watchdog"), excuse.Exits(excuse.StatusDeadline))
-
-// tightPause gives busy guests so small a pause budget that checkpoints are refused or given up. Those that succeed
-// must be right all the same.
-func (a *act) tightPause() error {
-	b := a.newVisitor(visitorPrefix)
-	b.Shape.Busy, b.Shape.MTU, b.GuestMiB = true, 0, plan.Pick(a.rand, 24, 48)
-	b.Pause = plan.Pick(a.rand, 50*time.Millisecond, 50*time.Millisecond, 200*time.Millisecond)
-	return a.visit(b, func(v *act) error {
-		saved := false
-		for _, flags := range []string{"--mode stop", "", v.checkpointFlags()} {
-			err := v.takeUnless(tooTight, flags)
-			if unexcused(err) != nil {
-				return err
-			}
-			if err == nil {
-				if err := v.judgeBudget(b.Pause); err != nil {
-					return err
-				}
-			}
-			v.saw("checkpoints with a tight budget", fmt.Sprint("taken-", err == nil))
-			if saved = saved || err == nil; v.oneIn(2) {
-				v.sleep(100 * time.Millisecond) // the working set opens again
-			}
-			if err := v.question(); err != nil {
-				return err
-			}
-		}
-		if !saved {
-			return nil
-		}
-		return v.backAndQuestion()
-	})
+// visiting makes a step of one in package visit.
+func visiting(step func(*visit.Walk) error) func(*act) error {
+	return func(a *act) error { return step(a.forVisit()) }
 }
 
-// judgeBudget checks the pauses of the latest checkpoint. Resuming takes time of its own, much on a busy machine.
-func (a *act) judgeBudget(budget time.Duration) error {
-	taken := a.turn.Taken[len(a.turn.Taken)-1]
-	for name, pause := range taken.Pauses {
-		if pause > budget+a.lease() {
-			return model.LongPause.Found("%s has paused guest %s for %s, with a budget of %s", taken.ID, name, pause, budget)
-		}
+func (a *act) forVisit() *visit.Walk {
+	return &visit.Walk{
+		Ctx: a.ctx, Rig: a.rig, Rand: a.rand, Settings: a.Settings, Accel: a.Accel, Slow: a.Slow, Turn: &a.turn.Turn,
+		Cluster: a.cluster, Original: original, Guests: a.guests,
+		Patience: a.patience(), Lease: a.lease(), PauseBudget: a.pauseBudget(),
+		NewName: a.newName, NewVisitor: a.newVisitor,
+		Visitor: func(name string) *visit.Walk { return a.visitor(name).forVisit() },
+		Visit:   func(b blueprint.Cluster, work func(*visit.Walk) error) error { return a.visit(b, visiting(work)) },
+		Pick:    a.pick, OneIn: a.oneIn, Node: a.node,
+		CheckpointFlags: a.checkpointFlags, Loading: a.loading, Lazily: a.lazily,
+		Run: a.run, MustRefuse: a.mustRefuseAll, MayPass: a.mayPass, Unexcused: unexcused,
+		RunOnce: func(ctx context.Context, line string) error {
+			_, err := a.alone(ctx, a.cluster).callOnce(command{line: line})
+			return err
+		},
+		CreateFrom: a.createFrom, Stop: a.stop, Dismiss: a.dismiss, Checkpoint: a.checkpoint, Take: a.take,
+		TakeUnless: a.takeUnless, Restore: a.restore, Inject: a.inject, SetRecovery: a.setRecovery, Current: a.current,
+		Question: a.question, BackAndQuestion: a.backAndQuestion, NextStamp: a.nextStamp,
+		Stamp:      func() guest.Stamp { return a.stamp },
+		KillLeader: func() { a.rig.Head.KillDaemon(); a.disturbed = time.Now() },
+		Log:        a.log, Saw: a.saw, Sleep: a.sleep, Await: a.await, NoteBoot: a.noteBoot, AllowStand: a.allowStand,
 	}
-	return nil
 }
 
-// oddMachine saves and restores guests with devices and a topology that the original lacks.
-func (a *act) oddMachine() error {
-	b := a.newVisitor(visitorPrefix)
-	for _, key := range []string{"display: true", "guest_tool: true", "watchdog_device: true", "rng: false"} {
-		b.GuestKeys += a.pick("", ", "+key)
+func (a *act) damagePack() error {
+	if a.Ceph || len(a.turn.Ticking) > 0 { // a new pack might be that of another cluster
+		return errSkipped
 	}
-	pinned := a.oneIn(2) && len(a.guests) <= len(a.rig.Nodes)
-	if pinned { // each node believes that it has all processors, but may have only one
-		b.Shape.CPUs, b.GuestKeys = 1, b.GuestKeys+", pin: true"
-	} else {
-		b.Shape.CPUs, b.GuestKeys = 2, b.GuestKeys+", numa_nodes: 2"
-	}
-	return a.visit(b, func(v *act) error {
-		back := func() error { return v.restore("rollback", "", v.pick("", v.loading())) }
-		return inTurn(v.checkpoint, v.question, v.checkpoint, back, v.question)
-	})
-}
-
-// loseStoredImage removes a base image from the repository while guests use it. Their checkpoint must restart.
-func (a *act) loseStoredImage() error {
-	b := a.newVisitor(visitorPrefix)
-	b.Disks, b.Image = []plan.Disk{plan.Image}, b.Name
-	file := a.rig.Path(b.Name + ".raw")
-	defer os.Remove(file)
-	if err := blueprint.WriteBase(file, [32]byte{1, byte(a.rand.Uint32()), byte(a.rand.Uint32())}); err != nil {
-		return err
-	}
-	add := func(name string) error { return a.run("image add %s %s --format raw", name, file) }
-	if err := add(b.Image); err != nil {
-		return err
-	}
-	return a.visit(b, func(v *act) error {
-		err, renamed := v.run("image remove %s", b.Image), v.oneIn(3)
-		if renamed {
-			err = errors.Join(err, add("other"))
-		}
-		if err == nil {
-			err = inTurn(v.checkpoint, v.question, v.backAndQuestion)
-		}
-		if err == nil && renamed {
-			err = v.run("image remove other")
-		}
-		return err
-	})
+	a.note(func(t *turn) { t.awaited = append(t.awaited, history.Damage) })
+	return visit.DamagePack(a.forVisit())
 }

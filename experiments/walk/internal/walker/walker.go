@@ -61,6 +61,7 @@ type walker struct {
 	client    *client.Client
 	clusters  []*api.Cluster // at the last rest
 	subject   string         // the cluster of the last move
+	wishes    []string       // of the last move
 	history   cursor
 	disturbed time.Time // when the last fault ended
 

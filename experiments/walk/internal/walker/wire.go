@@ -1,6 +1,7 @@
 package walker
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -51,9 +52,9 @@ func (a *act) injectFiltered() error {
 
 // upgrade restarts the agent of a node from another file, so that the data plane hands over. No frame may be lost.
 func (a *act) upgrade() error {
-	if !a.shared && !slices.Contains(a.Without, "inject-wire") && a.oneIn(2) { // for frames in flight
-		fault := a.pick("hold", "delay --delay 200ms")
-		if err := a.inject(a.pick(a.guests...), fault+" --for 2s"); err != nil {
+	fault := a.pick("", "", "hold", "delay --delay 200ms") // for frames in flight
+	if !a.shared && !slices.Contains(a.Without, "inject-wire") && fault != "" {
+		if err := a.inject(a.pick(a.guests...), fmt.Sprint(fault, " --for ", a.lease()*2/3)); err != nil {
 			return err
 		}
 	}

@@ -68,16 +68,20 @@ static void send(struct card *c) {
 }
 
 /* IP packets are for the faults that look into frames. Nobody reads them. They are UDP, TCP or ICMP, of both versions,
-   between the ports 7 or 8. */
+   between the ports 7 or 8. Some have the tag of a VLAN, a further header, or are fragments. */
 static void send_packet(struct card *c) {
-	static const u8 protocols[] = {17, 17, 6, 6, 1};
-	u32 at = c->out.offered.index % slots, six = draw() % 2, length = SMALL - ETHERNET;
+	static const u8 protocols[] = {17, 17, 6, 6, 1}, extensions[] = {0, 44, 51};
+	u32 at = c->out.offered.index % slots, six = draw() % 2, tag = draw() % 4 ? 0 : 4, odd = draw() % 3 == 0;
+	u32 length = SMALL - ETHERNET - tag;
 	struct frame *f = (struct frame *)(c->sent + at * slot);
-	u8 *ip = f->to + ETHERNET, *transport = ip + (six ? 40 : 20);
+	u8 *ip = f->to + ETHERNET + tag, *transport = ip + (six ? 40 + 8 * odd : 20);
 	fill((u32 *)f, (VIRTIO + SMALL) / 4, 0);
 	for (int i = 0; i < 6; i++) f->from[i] = f->to[i] = c->address[i];
-	f->to[5] = c->address[5] % c->address[4] + 1, f->type = six ? 0xdd86 : 0x0008;
+	f->to[5] = c->address[5] % c->address[4] + 1, f->type = 0x0081;
+	ip[-2] = six ? 0x86 : 0x08, ip[-1] = six ? 0xdd : 0x00; /* without a tag, this is the type */
 	ip[0] = six ? 0x60 : 0x45, ip[six ? 5 : 3] = six ? length - 40 : length, ip[six ? 6 : 9] = protocols[draw() % 5];
+	if (odd && six) ip[40] = ip[6], ip[6] = extensions[draw() % 3];
+	else if (odd) ip[5] = draw() % 4, ip[6] = draw() % 2 << 5, ip[7] = draw() % 2; /* its ID, "more", and its offset */
 	transport[1] = transport[3] = 7 + draw() % 2, transport[5] = ip + length - transport;
 	transport[6] = 1, transport[12] = 0x50; /* UDP has a checksum, and TCP no options */
 	c->out.buffers[at] = (struct buffer){(u32)f, VIRTIO + SMALL, 0, 0};

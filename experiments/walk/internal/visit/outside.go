@@ -1,4 +1,4 @@
-package walker
+package visit
 
 import (
 	"errors"
@@ -12,25 +12,25 @@ import (
 )
 
 // outsideVisitor describes guests whose network has a key for the bridge to the outside. Busy ones send to all.
-func (a *act) outsideVisitor(key, more string) blueprint.Cluster {
-	b := a.newVisitor(visitorPrefix)
+func (a *Walk) outsideVisitor(key, more string) blueprint.Cluster {
+	b := a.NewVisitor(Prefix)
 	b.Shape.Busy, b.Shape.MTU, b.Shape.Cards, b.NetworkKeys = true, 1500, 1, ", "+key+": "+rig.Outside+more
 	return b
 }
 
-// bridged saves and restores guests whose frames Fermata does not see, and may therefore lose.
-func (a *act) bridged() error {
-	a.note(func(t *turn) { t.Lossy = true })
-	return a.visit(a.outsideVisitor("bridge", ""), func(v *act) error {
-		return inTurn(func() error { return v.take() }, v.question, v.backAndQuestion)
+// Bridged saves and restores guests whose frames Fermata does not see, and may therefore lose.
+func Bridged(a *Walk) error {
+	a.Turn.Lossy = true
+	return a.Visit(a.outsideVisitor("bridge", ""), func(v *Walk) error {
+		return InTurn(func() error { return v.Take() }, v.Question, v.BackAndQuestion)
 	})
 }
 
-// uplink listens outside a cluster. What its guests send after their newest checkpoint may arrive only if the policy
+// Uplink listens outside a cluster. What its guests send after their newest checkpoint may arrive only if the policy
 // allows everything. With a policy that holds frames, it must arrive after the next one.
-func (a *act) uplink() error {
-	policy := a.pick("drop", "allow", "hold-until-durable", "hold-until-durable")
-	station, err := a.rig.Listen()
+func Uplink(a *Walk) error {
+	policy := a.Pick("drop", "allow", "hold-until-durable", "hold-until-durable")
+	station, err := a.Rig.Listen()
 	if err != nil {
 		return err
 	}
@@ -44,17 +44,17 @@ func (a *act) uplink() error {
 		}
 		return slices.Contains(heard, stamp)
 	}
-	return a.visit(a.outsideVisitor("uplink", ", outside: "+policy), func(v *act) error {
-		for _, next := range []func() error{v.question, v.backAndQuestion} {
-			stamp := v.stamp
-			if err := station.Send(guest.Noise(len(v.guests))...); err != nil {
+	return a.Visit(a.outsideVisitor("uplink", ", outside: "+policy), func(v *Walk) error {
+		for _, next := range []func() error{v.Question, v.BackAndQuestion} {
+			stamp := v.Stamp()
+			if err := station.Send(guest.Noise(len(v.Guests))...); err != nil {
 				return err
 			}
-			v.sleep(300 * time.Millisecond)
+			v.Sleep(300 * time.Millisecond)
 			if hears(stamp) && policy != "allow" {
 				return model.WrongFrames.Found("with the policy %s, a frame has left before its checkpoint", policy)
 			}
-			if err := v.take(); err != nil {
+			if err := v.Take(); err != nil {
 				return err
 			}
 			if err := v.awaitOutside(policy, func() bool { return hears(stamp) }); err != nil {
@@ -68,8 +68,8 @@ func (a *act) uplink() error {
 	})
 }
 
-func (a *act) awaitOutside(policy string, arrived func() bool) error {
-	return a.await(a.ctx, model.WrongFrames, func() error {
+func (a *Walk) awaitOutside(policy string, arrived func() bool) error {
+	return a.Await(a.Ctx, model.WrongFrames, func() error {
 		switch is := arrived(); {
 		case is && policy == "drop":
 			return model.WrongFrames.Found("with the policy drop, a frame has left")
