@@ -48,7 +48,7 @@ func (f *containerFlags) add(c *cobra.Command) {
 	c.Flags().StringVar(&f.CPU, "cpu", "", "CPU `MODEL` of QEMU for each container, or host")
 	c.Flags().StringVar(&f.DiskSize, "disk-size", "", "`SIZE` of each container's disk")
 	c.Flags().StringVar(&f.App, "app", "", "`NAME` of an app in a SIF")
-	c.Flags().StringVar(&f.transport, "transport", "auto", "`KIND` of network: auto, kernel or switch")
+	c.Flags().StringVar(&f.transport, "transport", "auto", "`KIND`: auto, kernel or switch")
 }
 
 func (*containerFlags) check(c *cobra.Command) error {
