@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -112,12 +113,14 @@ func searchCode(pid int, maps []byte) (c code, err error) {
 			break
 		}
 		left -= s.end - s.begin
-		if err := find(mem, s, at, syscallRetCode, sigreturnCodes[0], sigreturnCodes[1]); err != nil {
-			return c, err
-		}
-		c.call, c.sigreturn = at[0], max(at[1], at[2])
-		if c.call != 0 && c.sigreturn != 0 {
-			return c, nil
+		for _, part := range []span{{begin: s.begin, end: min(s.end, s.begin+2*codeRead)}, s} {
+			if err := find(mem, part, at, syscallRetCode, sigreturnCodes[0], sigreturnCodes[1]); err != nil {
+				return c, err
+			}
+			c.call, c.sigreturn = at[0], max(at[1], at[2])
+			if c.call != 0 && c.sigreturn != 0 {
+				return c, nil
+			}
 		}
 	}
 	return code{call: plain[0]}, nil
@@ -159,8 +162,14 @@ type span struct {
 
 // parseSpan parses a line of /proc/PID/maps (proc_pid_maps(5)).
 func parseSpan(line string) (s span, name string, err error) {
-	var mode string
-	if _, err := fmt.Sscanf(line, "%x-%x %4s", &s.begin, &s.end, &mode); err != nil {
+	// QEMU has hundreds of mappings, for which fmt.Sscanf takes milliseconds.
+	begin, rest, _ := strings.Cut(line, "-")
+	end, rest, _ := strings.Cut(rest, " ")
+	mode, _, _ := strings.Cut(rest, " ")
+	if s.begin, err = strconv.ParseUint(begin, 16, 64); err != nil {
+		return s, "", err
+	}
+	if s.end, err = strconv.ParseUint(end, 16, 64); err != nil {
 		return s, "", err
 	}
 	if s.end < s.begin || len(mode) < 3 {

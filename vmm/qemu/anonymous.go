@@ -78,7 +78,7 @@ const anonymousVersion = 2
 // withAnonymousRAM returns the State of a machine that has just been launched, with the addresses of its RAM.
 func (m *Machine) withAnonymousRAM(ctx context.Context) (State, error) {
 	s := m.state
-	found, err := ramblock.Written(ctx, m.monitor)
+	found, err := ramblock.Seen(ctx, m.monitor, m.devices.Memory)
 	if err != nil {
 		return s, fmt.Errorf("find guest memory: %w", err)
 	}

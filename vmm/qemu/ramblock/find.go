@@ -53,19 +53,10 @@ func isMapped(maps []uffd.Mapping, addr, size uint64) bool {
 
 // findHosts fills in the address of every block.
 func findHosts(ctx context.Context, mon *monitor.Monitor, blocks []Block, maps []uffd.Mapping) error {
-	text, err := mon.Human(ctx, "info mtree -f")
+	known, err := largestSeen(ctx, mon, blocks)
 	if err != nil {
 		return err
 	}
-	known, v, ok := largestView(blocks, parseViews(flatMemory(text)))
-	if !ok {
-		return fmt.Errorf("%w: the guest sees no memory block", vmm.ErrUnsupported)
-	}
-	host, err := hostAddress(ctx, mon, v.guest)
-	if err != nil {
-		return err
-	}
-	known.host = host - v.offset
 	mem, err := os.Open(fmt.Sprintf("/proc/%d/mem", mon.PID()))
 	if err != nil {
 		return yama.Explain(err)
