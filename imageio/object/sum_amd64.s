@@ -22,6 +22,12 @@ GLOBL swap<>(SB), RODATA|NOPTR, $64
 	MOVQ      (8*n)(DI), R8; \
 	VMOVDQU32 (R8)(BX*1), z
 
+// AHEAD asks for a later block of page n, which may lie beyond its end. It goes only to the second-level cache,
+// because the same offsets of sixteen pages would evict each other from the first.
+#define AHEAD(n) \
+	MOVQ       (8*n)(DI), R8; \
+	PREFETCHT1 128(R8)(BX*1)
+
 // UNPACK32 and UNPACK64 interleave a and b by 32 and by 64 bits: a gets the low half of
 // each 128 bits, b the high half.
 #define UNPACK32(a, b) \
@@ -161,21 +167,37 @@ block:
 	GATHER(Z3, Z7, Z11, Z15)
 
 	ROUND(Z16, Z17, Z18, Z19, Z20, Z21, Z22, Z23, Z0, 0)
+	AHEAD(0)
 	ROUND(Z23, Z16, Z17, Z18, Z19, Z20, Z21, Z22, Z2, 1)
+	AHEAD(1)
 	ROUND(Z22, Z23, Z16, Z17, Z18, Z19, Z20, Z21, Z1, 2)
+	AHEAD(2)
 	ROUND(Z21, Z22, Z23, Z16, Z17, Z18, Z19, Z20, Z3, 3)
+	AHEAD(3)
 	ROUND(Z20, Z21, Z22, Z23, Z16, Z17, Z18, Z19, Z4, 4)
+	AHEAD(4)
 	ROUND(Z19, Z20, Z21, Z22, Z23, Z16, Z17, Z18, Z6, 5)
+	AHEAD(5)
 	ROUND(Z18, Z19, Z20, Z21, Z22, Z23, Z16, Z17, Z5, 6)
+	AHEAD(6)
 	ROUND(Z17, Z18, Z19, Z20, Z21, Z22, Z23, Z16, Z7, 7)
+	AHEAD(7)
 	ROUND(Z16, Z17, Z18, Z19, Z20, Z21, Z22, Z23, Z8, 8)
+	AHEAD(8)
 	ROUND(Z23, Z16, Z17, Z18, Z19, Z20, Z21, Z22, Z10, 9)
+	AHEAD(9)
 	ROUND(Z22, Z23, Z16, Z17, Z18, Z19, Z20, Z21, Z9, 10)
+	AHEAD(10)
 	ROUND(Z21, Z22, Z23, Z16, Z17, Z18, Z19, Z20, Z11, 11)
+	AHEAD(11)
 	ROUND(Z20, Z21, Z22, Z23, Z16, Z17, Z18, Z19, Z12, 12)
+	AHEAD(12)
 	ROUND(Z19, Z20, Z21, Z22, Z23, Z16, Z17, Z18, Z14, 13)
+	AHEAD(13)
 	ROUND(Z18, Z19, Z20, Z21, Z22, Z23, Z16, Z17, Z13, 14)
+	AHEAD(14)
 	ROUND(Z17, Z18, Z19, Z20, Z21, Z22, Z23, Z16, Z15, 15)
+	AHEAD(15)
 	MOVQ $3, CX
 
 scheduled:

@@ -143,9 +143,7 @@ func (b *builder) launchIn(ctx context.Context, memDir string) (err error) {
 	}
 	cfg := k.machineConfig(g, disks, nil, memDir)
 	if b.image != nil {
-		if cfg = cfg.Like(b.saved); b.lazyMemory() {
-			cfg = cfg.WithFilesOf(b.saved)
-		}
+		cfg = cfg.Like(b.saved).WithFilesOf(b.saved)
 		if cfg.Incoming = true; b.copied {
 			cfg = cfg.NewGeneration()
 		}

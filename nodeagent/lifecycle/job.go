@@ -131,7 +131,7 @@ func (m processMemory) WriteAt(p []byte, off int64) (int, error) {
 		to := unix.RemoteIovec{Base: uintptr(m.start) + uintptr(off) + uintptr(done), Len: len(p) - done}
 		n, err := unix.ProcessVMWritev(m.pid, []unix.Iovec{from}, []unix.RemoteIovec{to}, 0)
 		if err != nil {
-			return done, fmt.Errorf("write to the memory of QEMU, whose job may have too little memory: %w", err)
+			return done, fmt.Errorf("write to the memory of QEMU, whose job or node may have too little memory: %w", err)
 		}
 		done += n
 	}

@@ -216,7 +216,7 @@ func (b *builder) restoreMemory(ctx context.Context, obj *api.ImageObject, mem v
 		if err := zeroData(ctx, f, mem); err != nil {
 			return fmt.Errorf("clear memory: %w", err)
 		}
-		return b.readObject(ctx, obj, io.NewOffsetWriter(f, mem.Offset))
+		return b.readObject(ctx, obj, processMemory{pid: b.guest.Machine.PID(), start: mem.Addr, size: mem.Size})
 	}
 	if err := unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, mem.Offset, int64(mem.Size)); err != nil {
 		return fmt.Errorf("clear memory file: %w", err)
