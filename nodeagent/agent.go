@@ -29,6 +29,7 @@ import (
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/injector"
+	"fermata/nodeagent/internal/joiner"
 	"fermata/nodeagent/internal/ram"
 	"fermata/nodeagent/journal"
 	"fermata/nodeagent/lazydisk"
@@ -254,6 +255,10 @@ func (a *Agent) Run(ctx context.Context) (err error) {
 	})
 	g.Go(func() error { // beside the recovery, because a QEMU may not answer until its disks do
 		a.lazy.Run(gctx)
+		return nil
+	})
+	g.Go(func() error {
+		joiner.Run(gctx, a.host)
 		return nil
 	})
 	g.Go(func() error {

@@ -8,6 +8,7 @@
 //	injector    breaks guests on purpose, and repairs them in time
 //	member      takes part in checkpoint rounds
 //	tracking    (internal) starts and ends the tracking of a guest's writes
+//	joiner      (internal) puts lazy memory on huge pages
 //	lazydisk    looks after disks that are still being copied
 //	wire        connects guests to each other and to the outside world
 //	guest       knows the guests and monitors their state

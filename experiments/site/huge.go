@@ -2,10 +2,12 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
 	"fermata/experiments/printed"
+	"fermata/protocol/api"
 )
 
 const (
@@ -85,7 +87,48 @@ func (s *site) keepHugePages(ctx context.Context) error {
 		}
 	}
 	s.show("guests keep their huge pages through a rollback in place, and one into new QEMUs")
-	return nil
+	return s.restartOnHugePages(ctx, cluster)
+}
+
+// restartOnHugePages shows that a restart without flags is lazy, and keeps both huge pages and the track of writes.
+func (s *site) restartOnHugePages(ctx context.Context, cluster string) error {
+	report, err := ask[printed.Restart](ctx, s.head, "restart "+cluster)
+	if err != nil {
+		return err
+	}
+	for _, load := range report.Loads {
+		if load.Way != api.WayLazy {
+			return fmt.Errorf("guest %s was restored %s: %s", load.Guest, load.Way, load.Reason)
+		}
+	}
+	err = await(ctx, func() error {
+		return s.everywhere(ctx, "journalctl -u fermata-agent | grep 'memory is on huge pages'")
+	})
+	if err := errors.Join(err, s.awaitContinued(ctx, cluster)); err != nil {
+		return err
+	}
+	now, err := s.countPages(ctx)
+	if err != nil {
+		return err
+	}
+	taken, err := ask[printed.Checkpoint](ctx, s.head, "checkpoint "+cluster)
+	if err != nil {
+		return err
+	}
+	var readKiB float64
+	for _, g := range taken.Guests {
+		readKiB += float64(g.TakenBytes >> 10)
+	}
+	fact := fmt.Sprintf("after a lazy restart, %.1f %% of guest memory is on huge pages, and a checkpoint reads %.0f %%",
+		100*now.hugeKiB/now.usedKiB, 100*readKiB/now.usedKiB)
+	if now.hugeKiB < leastHuge*now.usedKiB || readKiB >= leastHuge*now.usedKiB {
+		return errors.New(fact)
+	}
+	if err := s.checkpoint(ctx, cluster); err != nil {
+		return err
+	}
+	s.show("%s", fact)
+	return s.head.do(ctx, "fermata cluster stop "+cluster)
 }
 
 // useMemory makes all agents give guests one kind of memory from now on.

@@ -6,11 +6,14 @@ import (
 	"strings"
 )
 
-// kernelTests are the tests that need KSM or swap. A test may not turn these on for the machine of a developer.
+// kernelTests are the tests that need an older kernel, KSM or swap. A test may not turn the last two on for the
+// machine of a developer.
 var kernelTests = []struct{ program, test string }{
 	{"capture", "TestTracker_TakesWhatKSMHasMerged"},
 	{"capture", "TestTracker_SurvivesSwap"},
 	{"capture", "TestTracker_TakesWhatWasDiscardedBetweenCuts"},
+	{"capture", "TestJoin_KeepsTrackOfWrites"},
+	{"capture", "TestJoin_FollowsTheFirstWriteToAHole"},
 	{"ramblock", "TestSteady_RefusesWhatKSMMerges"},
 }
 

@@ -20,7 +20,7 @@ const mendTime = 10 * time.Second
 // readFrom prepares a region of anonymous memory in which no page is missing.
 func (r *region) readFrom(pid int) error {
 	huge, err := uffd.HugeBytes(pid, uffd.Range{Addr: r.addr, Len: uint64(r.size)})
-	r.pid, r.huge = pid, huge > 0 && r.addr%chunkBytes == 0
+	r.pid, r.huge = pid, r.huge || huge > 0 && r.addr%chunkBytes == 0
 	return err
 }
 
@@ -75,6 +75,13 @@ func (t *Tracker) mend(ref chunkRef) error {
 	ch := ref.chunk()
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
+	if r := ref.region; r.relay != nil {
+		if ch.split = true; !r.has(r.chunkExtent(ref.index)) {
+			return nil
+		}
+		_, err := t.joinOpen(ref, ch)
+		return err
+	}
 	if ch.open.count() < maxUnits {
 		if err := t.openUnits(ref, ch, 0, maxUnits); err != nil {
 			return err

@@ -31,7 +31,7 @@ func (t *Tracker) protect(ref chunkRef, first, n int) error {
 	ref.notePartial(n)
 	var err error
 	switch units := ref.region.units(ref.index, first, n); {
-	case ref.region.huge:
+	case ref.region.huge && t.relay == nil:
 		err = t.protectHuge(ref.chunk(), units)
 	case ref.region.anonymous && t.relay == nil: // with a relay, pages that do not exist fault anyway
 		err = t.fd.ProtectAnonymous(units)

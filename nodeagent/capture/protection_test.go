@@ -48,6 +48,21 @@ func memoryFile(t *testing.T, content []byte) *os.File {
 // trackOwn maps anonymous or shared memory and tracks it. Anonymous memory may get huge pages, as in QEMU.
 func trackOwn(t *testing.T, anonymous bool) *ownMemory {
 	t.Helper()
+	b, mem := mapOwn(t, anonymous)
+	r, err := locate(os.Getpid(), b)
+	check(t, err)
+	u, err := uffd.New()
+	check(t, err)
+	check(t, u.Register(uffd.Range{Addr: b.Addr, Len: ownBytes}))
+	m := &ownMemory{Tracker: NewBudget(64<<20).newTracker(u, []*region{r}), t: t, mem: mem}
+	m.pid = os.Getpid()
+	m.start()
+	t.Cleanup(func() { check(t, m.Close()) })
+	return m
+}
+
+func mapOwn(t *testing.T, anonymous bool) (Block, []byte) {
+	t.Helper()
 	mustrun.Need(t, mustrun.UFFD)
 	b := Block{Name: "ram0", Size: ownBytes}
 	fd, flags := -1, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS
@@ -68,16 +83,7 @@ func trackOwn(t *testing.T, anonymous bool) *ownMemory {
 		b.File, err = os.Open(fmt.Sprintf("/proc/%d/mem", os.Getpid()))
 		check(t, err)
 	}
-	r, err := locate(os.Getpid(), b)
-	check(t, err)
-	u, err := uffd.New()
-	check(t, err)
-	check(t, u.Register(uffd.Range{Addr: b.Addr, Len: ownBytes}))
-	m := &ownMemory{Tracker: NewBudget(64<<20).newTracker(u, []*region{r}), t: t, mem: mem}
-	m.pid = os.Getpid()
-	m.start()
-	t.Cleanup(func() { check(t, m.Close()) })
-	return m
+	return b, mem
 }
 
 func (m *ownMemory) pages(first, n int) []byte { return m.mem[first*pageBytes:][:n*pageBytes] }

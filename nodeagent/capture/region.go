@@ -39,7 +39,7 @@ type region struct {
 
 	anonymous bool   // the block is read through the process, and has no file of its own; immutable
 	private   bool   // it is anonymous only where it was written, see Block; immutable
-	huge      bool   // it is anonymous, and had transparent huge pages when tracking began; immutable
+	huge      bool   // it is anonymous, and has transparent huge pages or is to get them; immutable
 	pid       int    // of the process, if that can be read without file; immutable
 	relay     Relay  // see Tracker; immutable
 	holes     *holes // nil unless the block is anonymous and has a relay; immutable
@@ -71,6 +71,8 @@ type chunk struct {
 	opens  uint32        // how often units were opened; guarded by mu
 	wide   atomic.Bool   // all units are open
 	queued atomic.Uint64 // the last cut that has asked to copy it ahead, or 0
+
+	complete atomic.Bool // a relay has brought it, and none of its pages is missing
 
 	// State of the newest cut that the chunk has met:
 	seen      uint64 // number of that cut, or 0; guarded by mu
@@ -105,7 +107,7 @@ func (ch *chunk) meet(c *Snapshot) bool {
 func newRegion(b Block, m uffd.Mapping) *region {
 	r := &region{name: b.Name, file: b.File, base: b.Offset, addr: m.Addr, size: b.Size, unit: max(int64(m.PageBytes), pageBytes)}
 	r.anonymous = vmm.Memory{Addr: b.Addr, Offset: b.Offset}.OfProcess()
-	r.private = b.Private
+	r.private, r.huge = b.Private, b.Joinable && m.Addr%chunkBytes == 0
 	r.chunks = make([]chunk, object.LeafCount(b.Size))
 	for i := range r.chunks {
 		r.chunks[i].images = noSlot
@@ -187,8 +189,11 @@ func (r *region) read(p []byte, off int64) error {
 // readSome is one system call of read. The memory file of a process copies each page twice, but unlike
 // process_vm_readv it does not wait for missing pages.
 func (r *region) readSome(p []byte, off int64) (int, error) {
-	if r.pid == 0 {
+	if r.pid == 0 || r.relay != nil && !r.chunks[off/chunkBytes].complete.Load() {
 		return unix.Pread(int(r.file.Fd()), p, r.base+off)
+	}
+	if r.relay != nil {
+		p = p[:min(int64(len(p)), chunkBytes-off%chunkBytes)]
 	}
 	local := unix.Iovec{Base: &p[0]}
 	local.SetLen(len(p))

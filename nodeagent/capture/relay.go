@@ -49,6 +49,9 @@ func (b *Budget) TrackRelayed(pid int, blocks []Block, relay Relay) (*Tracker, e
 			return nil, err
 		}
 		r.relay = relay
+		if r.huge {
+			r.pid = pid
+		}
 		regions = append(regions, r)
 	}
 	t := b.newTracker(relay.FD(), regions)

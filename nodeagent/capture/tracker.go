@@ -46,6 +46,9 @@ type Block struct {
 	Size    int64    // size in bytes; whole pages
 	Addr    uint64   // address of the block in the process; 0 if the Tracker has to find the mapping of File
 	Private bool     // the block is a private mapping of a file, and File is the memory of the process
+
+	// Joinable says that the block is anonymous memory that is to get huge pages; see Tracker.Join.
+	Joinable bool
 }
 
 // Tracker knows which memory of a guest was written since the last checkpoint, and takes cuts of
@@ -551,7 +554,7 @@ func (t *Tracker) write(ref chunkRef, unit int, begun time.Time) error {
 			return err
 		}
 	}
-	if err := t.openUnits(ref, ch, first, n); err != nil {
+	if err := t.openForWriter(ref, ch, first, n); err != nil {
 		return err
 	}
 	if c != nil && !c.ended.Load() {

@@ -12,6 +12,7 @@ import (
 
 	"fermata/nodeagent/filler"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/joiner"
 	"fermata/nodeagent/internal/ram"
 	"fermata/nodeagent/pager"
 	"fermata/nodeagent/storage"
@@ -78,7 +79,7 @@ func (b *builder) memoryJob(ctx context.Context, memDir string) (filler.Job, err
 		}
 		block := pager.Block{
 			Name: o.Name, Image: ref, Guide: o.Guide, PageBytes: max(int64(k.HugePageBytes()), int64(os.Getpagesize())),
-			Record: filepath.Join(g.Dir, fmt.Sprintf("arrived-%d", len(memory.Blocks))),
+			Record: joiner.Record(g, len(memory.Blocks)),
 		}
 		if g.Load.Way == api.WayShared {
 			err = k.shareBase(&block, memDir, len(memory.Blocks))

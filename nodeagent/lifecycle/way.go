@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/imageio/repository"
+	"fermata/nodeagent/internal/joiner"
 	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
@@ -21,9 +22,13 @@ import (
 func (k *Keeper) waysFor(
 	req *api.CreateGuestsRequest, spec *api.GuestSpec, image *api.GuestImage, reader *repository.Reader, e earlier,
 ) ([]pages.Load, error) {
+	var notHuge error
+	if k.AnonymousRAM {
+		notHuge = joiner.Obstacle()
+	}
 	ways, err := pages.PlanLoad(pages.LoadFacts{
 		Asked: req.Memory, Kept: e.kept != nil, NotKept: e.notKept, NotLazy: k.lazyObstacle(spec),
-		Shareable: req.ShareMemory && k.mayShare(spec), Anonymous: k.AnonymousRAM, DataBytes: memoryData(image, reader),
+		Shareable: req.ShareMemory && k.mayShare(spec), NotHuge: notHuge, DataBytes: memoryData(image, reader),
 	})
 	if err != nil {
 		return nil, fault.WithHint(fault.Wrap(fault.Mismatch, err, "guest %s cannot have lazy memory on node %s",

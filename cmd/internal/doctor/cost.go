@@ -6,6 +6,7 @@ import (
 	"fermata/cmd/internal/render"
 	"fermata/nodeagent"
 	"fermata/vmm/qemu"
+	"fermata/vmm/uffd"
 )
 
 // These checks find settings that work, but make checkpoints expensive.
@@ -13,6 +14,7 @@ import (
 // guestMemory is what guests get on a node.
 type guestMemory struct {
 	kvm, anonymous, transparent bool
+	joins                       bool   // lazy memory gets huge pages
 	hugePageBytes               uint64 // of memory_dir
 }
 
@@ -21,15 +23,18 @@ func (m machine) guestPages() finding {
 	accel, _ := qemu.ProbeAccel()
 	return guestMemory{
 		kvm: accel == qemu.KVM, anonymous: qemu.MemoryKind(m.Agent.GuestMemory).ExpectAnonymous(dir),
-		transparent: qemu.AnonymousIsHuge(), hugePageBytes: qemu.HugePageBytes(dir),
+		transparent: qemu.AnonymousIsHuge(), hugePageBytes: qemu.HugePageBytes(dir), joins: uffd.ProbeJoin() == nil,
 	}.judge()
 }
 
 func (g guestMemory) judge() finding {
 	const cost = "after each checkpoint, a guest faults for every 4 KiB that it uses, instead of every 2 MiB; "
 	switch {
+	case g.anonymous && g.transparent && g.joins:
+		return ok("transparent huge pages; branches share no memory")
 	case g.anonymous && g.transparent:
-		return ok("transparent huge pages; restarts are eager, and branches share no memory")
+		return ok("transparent huge pages; restarts are eager before Linux 6.1 or without root, and " +
+			"branches share no memory")
 	case !g.anonymous && g.hugePageBytes > 2<<20:
 		return warn("mount a hugetlbfs with pagesize=2M for memory_dir",
 			"pages of %s, which are copied during the pause", render.Bytes(g.hugePageBytes))
@@ -41,7 +46,7 @@ func (g guestMemory) judge() finding {
 		return warn(cost+"write madvise to /sys/kernel/mm/transparent_hugepage/enabled, and set guest_memory: huge",
 			"pages of 4 KiB under KVM")
 	}
-	return warn(cost+"guest_memory: huge avoids that, but restarts are then eager, and branches share no memory",
+	return warn(cost+"guest_memory: huge avoids that, but branches then share no memory",
 		"pages of 4 KiB under KVM")
 }
 

@@ -18,6 +18,7 @@ func TestGuestMemory_SaysWhatEachKindCosts(t *testing.T) {
 		{guestMemory{kvm: true, transparent: true}, Warn, "guest_memory: huge avoids that"},
 		{guestMemory{kvm: true, anonymous: true}, Warn, "transparent_hugepage/enabled"},
 		{guestMemory{kvm: true, anonymous: true, transparent: true}, OK, "restarts are eager"},
+		{guestMemory{kvm: true, anonymous: true, transparent: true, joins: true}, OK, "huge pages; branches"},
 		{guestMemory{kvm: true, hugePageBytes: 2 << 20}, OK, "2 MiB from the reserved pool"},
 		{guestMemory{kvm: true, hugePageBytes: 1 << 30}, Warn, "copied during the pause"},
 	} {

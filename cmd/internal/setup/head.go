@@ -242,7 +242,7 @@ func (h head) configuration() ([]file, error) {
 	a.put("coordinators", list(coordinators...), "")
 	a.set("state_dir", stateDir, "local and persistent")
 	a.set("memory_dir", "/dev/shm/fermata", "guest memory; on a tmpfs or hugetlbfs")
-	a.set("guest_memory", string(qemu.MemoryHuge), "guests under KVM keep huge pages; shared restarts sooner")
+	a.set("guest_memory", string(qemu.MemoryHuge), "guests under KVM keep huge pages; shared lets branches share")
 	h.setRepository(a)
 	a.setCertificate(h.dir, identity.RoleAgent)
 	a.put("allowed_paths", list("/srv", "/boot"), "whoever may start a cluster can read all files below these")

@@ -31,7 +31,7 @@
 //	way       when                                            if it fails          decided by
 //	in place  a rollback; writes known, same machine          the next that fits   Guest.Know, Keepable
 //	shared    a branch whose memory may be shared, and fits   lazy                 PlanLoad
-//	lazy      --lazy, or 64 MiB of data in a file             eager, or --lazy: -  PlanLoad
+//	lazy      --lazy, or 64 MiB of data                       eager, or --lazy: -  PlanLoad
 //	eager     always possible                                 -                    PlanLoad
 //
 // PlanDepth says how much of an image is verified before the old guests end.

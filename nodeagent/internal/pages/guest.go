@@ -53,6 +53,7 @@ var (
 type Guest struct {
 	turn   chan struct{} // holds a value while somebody has the turn
 	closed atomic.Bool
+	joined atomic.Bool
 
 	// turn guards these:
 	tracker Tracker // may be nil

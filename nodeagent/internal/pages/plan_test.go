@@ -63,17 +63,17 @@ func TestPlanPut(t *testing.T) {
 func TestPlanLoad(t *testing.T) {
 	const auto, lazy = api.MemoryLoading_MEMORY_LOADING_AUTO, api.MemoryLoading_MEMORY_LOADING_LAZY
 	for facts, want := range map[LoadFacts]string{
-		{DataBytes: LazyFrom, Shareable: true}:              "[{eager }]",
-		{Asked: auto, DataBytes: LazyFrom - 1}:              "[{eager }]",
-		{Asked: auto, DataBytes: LazyFrom}:                  "[{lazy } {eager }]",
-		{Asked: auto, DataBytes: LazyFrom, Kept: true}:      "[{in-place } {lazy } {eager }]",
-		{Asked: auto, DataBytes: LazyFrom, NotKept: errWhy}: "[{lazy why} {eager }]",
-		{Asked: auto, DataBytes: LazyFrom, NotLazy: errWhy}: "[{eager why}]",
-		{Asked: auto, DataBytes: LazyFrom, Anonymous: true}: "[{eager anonymous memory would lose its huge pages}]",
-		{Asked: auto, Shareable: true}:                      "[{shared } {lazy } {eager }]",
-		{Asked: lazy, Shareable: true}:                      "[{shared } {lazy }]",
-		{Asked: lazy, Anonymous: true, Kept: true}:          "[{in-place } {lazy }]",
-		{Asked: lazy, NotLazy: errWhy}:                      "[]",
+		{DataBytes: LazyFrom, Shareable: true}:                           "[{eager }]",
+		{Asked: auto, DataBytes: LazyFrom - 1}:                           "[{eager }]",
+		{Asked: auto, DataBytes: LazyFrom}:                               "[{lazy } {eager }]",
+		{Asked: auto, DataBytes: LazyFrom, Kept: true}:                   "[{in-place } {lazy } {eager }]",
+		{Asked: auto, DataBytes: LazyFrom, NotKept: errWhy}:              "[{lazy why} {eager }]",
+		{Asked: auto, DataBytes: LazyFrom, NotLazy: errWhy}:              "[{eager why}]",
+		{Asked: auto, DataBytes: LazyFrom, NotHuge: errors.New("small")}: "[{eager small}]",
+		{Asked: auto, Shareable: true}:                                   "[{shared } {lazy } {eager }]",
+		{Asked: lazy, Shareable: true}:                                   "[{shared } {lazy }]",
+		{Asked: lazy, NotHuge: errors.New("small"), Kept: true}:          "[{in-place } {lazy }]",
+		{Asked: lazy, NotLazy: errWhy}:                                   "[]",
 	} {
 		if got, err := PlanLoad(facts); fmt.Sprint(got) != want || (err != nil) != (got == nil) {
 			t.Errorf("%+v: %v, %v; want %s", facts, got, err, want)

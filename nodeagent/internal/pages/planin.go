@@ -1,6 +1,7 @@
 package pages
 
 import (
+	"fermata/internal/threshold"
 	"fermata/protocol/api"
 	"fermata/protocol/text"
 )
@@ -15,7 +16,7 @@ type LoadFacts struct {
 	NotKept   error // why not, if the node has such a QEMU
 	NotLazy   error // why the guest cannot have lazy memory on this node
 	Shareable bool  // it is a branch that may share its memory
-	Anonymous bool  // its memory is not a file
+	NotHuge   error // why lazy memory would cost it its huge pages
 	DataBytes int64 // of its memory
 }
 
@@ -35,9 +36,9 @@ func PlanLoad(f LoadFacts) (ways []Load, err error) {
 		fresh.Way = api.WayShared
 	case asked:
 		fresh.Way = api.WayLazy
-	case f.Anonymous:
-		fresh.Reason = "anonymous memory would lose its huge pages"
-	case f.DataBytes >= LazyFrom:
+	case f.NotHuge != nil:
+		fresh.Reason = text.OneLine(f.NotHuge)
+	case f.DataBytes >= threshold.Choose[int64](LazyFrom, 0):
 		fresh.Way = api.WayLazy
 	}
 	if f.NotKept != nil {

@@ -10,6 +10,8 @@ import (
 
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/joiner"
+	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/lazydisk"
 	"fermata/nodeagent/watchdog"
 	"fermata/vmm/uffd"
@@ -40,6 +42,8 @@ type Memory struct {
 	watched int           // number by which the watchdog knows the tracker, or 0; guarded by mu
 	budget  time.Duration // pause budget for the watchdog; guarded by mu
 }
+
+var _ pages.Joiner = (*Memory)(nil)
 
 // Blocks implements pages.Tracker.
 func (t *Memory) Blocks() []string { return t.blocks }
@@ -90,7 +94,7 @@ func (n Node) Start(ctx context.Context, g *guest.Guest, pauseBudget time.Durati
 		}
 		blocks = append(blocks, capture.Block{
 			Name: mem.Name, File: f, Offset: mem.Offset, Size: int64(mem.Size), Addr: mem.Addr,
-			Private: g.Machine.State().OverBases,
+			Private: g.Machine.State().OverBases, Joinable: joiner.Joins(g),
 		})
 	}
 	link, err := n.Lazy.Link(ctx, g)

@@ -42,6 +42,7 @@ var traits = []trait{
 	{"monitored", 4, func(s *Settings, _ *rand.Rand) { s.Monitored = true }},
 	{"plain-fabric", 6, func(s *Settings, _ *rand.Rand) { s.PlainFabric = true }},
 	{"huge-pages", 0, func(s *Settings, _ *rand.Rand) { s.Nodes = []Memory{Anonymous, Huge, Anonymous} }},
+	{"anonymous", 0, func(s *Settings, _ *rand.Rand) { s.Nodes = []Memory{Anonymous, Anonymous, Anonymous} }},
 }
 
 // Traits returns the names of the settings that can be forced or forbidden.
