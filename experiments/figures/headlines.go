@@ -19,20 +19,24 @@ func headlines(kept results) (string, error) {
 	}
 	const writer, restarts = "order=random;vcpus=1;method=", "arm=checkpoints and restarts"
 	pause, lost := median("pause_ms"), median("lost_ms")
+	memory, lazy := "defaults", "restart, first on its node"
+	if _, measured := kept[memory]; !measured { // shared memory is the default without KVM
+		memory, lazy = "restart", "restart --lazy"
+	}
+	back := func(arm string) string { return figure(memory, "memory_mib=4096;arm="+arm, medianIn(1000, "values")) }
 	list := fmt.Sprintf(
 		`- A checkpoint pauses one idle guest for %s ms. Eight that exchange datagrams pause for %s ms each.
 - A guest with one vCPU that rewrites 512 MiB at random and at full speed loses %s ms of work to a checkpoint.
   It loses %s ms to QEMU's background snapshot.
-- A guest with 4 GiB of data answers %s s after a restart from the page cache begins. That restart is eager, as is the
-  default on a new KVM node. With QEMU's mapped-ram, the guest answers after %s s.
+- A guest with 4 GiB of data answers %s s after a restart from the page cache begins. All its memory has arrived
+  after %s s. A QEMU that has nothing to load answers after %s s.
 - In %s checkpoints and %s restarts of two guests, %s of %s datagrams were lost, duplicated or reordered.
 - With automatic recovery, four idle guests answer again %s s after a node dies.
 `,
 		figure("floor", "case=one guest", pause), figure("floor", "case=8 guests", pause),
 		figure("lostwork", writer+"auto", lost),
 		figure("lostwork", writer+"background-snapshot", lost),
-		figure("restart", "arm=restart --eager;memory_mib=4096", medianIn(1000, "values")),
-		figure("restart", "arm=mapped-ram;memory_mib=4096", medianIn(1000, "values")),
+		back(lazy), back("restart, until all is loaded"), back("bare QEMU, memory in place"),
 		figure("loss", restarts, largest("checkpoints")), figure("loss", restarts, largest("restarts")),
 		figure("loss", restarts, sum("lost", "doubled", "reordered")), figure("loss", restarts, sum("sent")),
 		figure("recovery", "lease_s=10", median("answered_s")))

@@ -1,9 +1,11 @@
 // Command restart measures how soon guests are back: the time from the command until their next line on the console.
-// It has seven parts, each with its own rows:
+// It has nine parts, each with its own rows:
 //
 //	sizes    One guest whose memory is almost full of incompressible data, and that rewrites 16 MiB of it at 20 MiB/s.
 //	         Its checkpoint and the images of plain QEMUs are in the page cache. The peers are a QEMU that finds its
 //	         memory in place, -incoming, -loadvm, mapped-ram of a newer QEMU, and a plain copy of the image.
+//	defaults The same guest with anonymous memory, as on a new KVM node, and a restart without flags. The peer is the
+//	         first of these.
 //	slow     The same with a repository and an image that deliver 100 MB/s.
 //	cluster  Five such guests of 256 MiB as a branch, and three of them rolled back in place.
 //	work     What a guest that rewrites 512 MiB as fast as it can gets done in the 30 s after the command.
@@ -12,8 +14,9 @@
 //	floors   The agent's processor time for the same two, beside that of the stages that they cannot do without. The
 //	         experiment itself takes the guest's memory through these stages, with one thread for each processor.
 //	rollback Only the repeated rollback of three guests, with the agent's processor time.
+//	eager    An eager restart of 1 GiB from the page cache, with each kind of memory.
 //
-// In the last two parts, the binary of -other takes turns with the one that is measured.
+// In the last three parts, the binary of -other takes turns with the one that is measured.
 package main
 
 import (
@@ -22,6 +25,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"slices"
 	"strconv"
@@ -53,13 +57,14 @@ type options struct {
 var parts = map[string]func(context.Context, options, *document) error{
 	"sizes": measureSizes, "slow": measureSlow, "cluster": measureCluster, "work": measureWork,
 	"storage": measureStorage, "floors": measureFloors, "rollback": measureRollback,
+	"defaults": measureDefaults, "eager": measureEager,
 }
 
 func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(complaints)
 	quick := fs.Bool("quick", false, "restart a small guest once: shows that the experiment works, but measures little")
-	sizes := fs.String("memory", "512,4096", "`list` of the guest's sizes, in MiB; only sizes uses more than the first")
+	sizes := fs.String("memory", "512,4096", "`list` of the guest's sizes, in MiB; most parts use only the first")
 	chosen := fs.String("parts", "sizes,slow,cluster,work", "`list` of the parts to run")
 	fs.IntVar(&o.n, "n", 3, "number of measurements of each arm; fast arms have three times as many")
 	fs.DurationVar(&o.work, "work", 30*time.Second, "`time` for which the part work counts")
@@ -67,7 +72,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs.StringVar(&o.scratch, "dir", os.TempDir(), "`directory` for repositories and images")
 	fs.StringVar(&o.newer, "qemu-newer", "build/qemu-newer/"+result.QEMU, "`binary` with mapped-ram; empty: none")
 	fs.StringVar(&o.fermata, "fermata", "", "absolute path of the `binary` to measure; default: build one")
-	fs.StringVar(&o.other, "other", "", "`commit` or path of a binary with which floors and rollback compare it")
+	fs.StringVar(&o.other, "other", "", "`commit` or path of a binary with which some parts compare it")
 	o.json, err = result.ParseFlags(fs, args, func() error {
 		if *quick {
 			o.n, *sizes, *chosen, o.newer = 1, strconv.Itoa(leastMiB), "sizes", ""
@@ -81,7 +86,7 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		}
 		o.parts = strings.Split(*chosen, ",")
 		if slices.ContainsFunc(o.parts, func(p string) bool { return parts[p] == nil }) {
-			return fmt.Errorf("-parts %s: want some of sizes, slow, cluster, work, storage, floors and rollback", *chosen)
+			return fmt.Errorf("-parts %s: want some of %s", *chosen, strings.Join(slices.Sorted(maps.Keys(parts)), ", "))
 		}
 		if o.n < 1 {
 			return errors.New("-n must be at least 1")

@@ -244,12 +244,16 @@ func (s storage) mapped(suffix string) step {
 
 // evict removes a file, or all files below a directory, from the page cache.
 func evict(path string) step {
+	return eachFile(path, func(f *os.File) error {
+		return errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
+	})
+}
+
+func eachFile(path string, use func(*os.File) error) step {
 	return func(context.Context) error {
 		return filepath.WalkDir(path, func(path string, d fs.DirEntry, err error) error {
 			if err == nil && d.Type().IsRegular() {
-				err = withFile(path, func(f *os.File) error {
-					return errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
-				})
+				err = withFile(path, use)
 			}
 			if errors.Is(err, fs.ErrNotExist) { // the coordinator has tidied up
 				return nil
