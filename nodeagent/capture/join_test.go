@@ -18,12 +18,15 @@ import (
 // holeRelay answers the faults of missing pages with zeros, as a pager.Link does for memory that has arrived.
 type holeRelay struct {
 	arrivedRelay
-	lacking *atomic.Bool
+	lacking *atomic.Bool // only half of the first chunk has arrived
 }
 
 func (holeRelay) Check() error                                       { return nil }
-func (r holeRelay) Has(string, extent.Extent) bool                   { return !r.lacking.Load() }
 func (holeRelay) Await(context.Context, string, extent.Extent) error { return nil }
+
+func (r holeRelay) Has(_ string, e extent.Extent) bool {
+	return !r.lacking.Load() || e.End() <= chunkBytes/2
+}
 
 func (r holeRelay) Serve(handle func([]uffd.Fault)) error {
 	return r.fd.Serve(func(faults []uffd.Fault) {
@@ -146,4 +149,21 @@ func TestJoin_FollowsTheFirstWriteToAHole(t *testing.T) {
 	m.scatter(3)
 	m.mustCheckpoint()
 	m.wantHuge("after writes far from a cut, and near one")
+}
+
+// The sweep waits for the whole chunk, which takes long if the repository is slow.
+func TestSnapshot_LetsAWriterPassWhileTheRestOfItsChunkArrives(t *testing.T) {
+	m := lazyMemory(t, 1)
+	m.fill(0, 1, 2)
+	check(t, m.checkpoint(nothing, func() {
+		lacking, c, ref := m.relay.(holeRelay).lacking, m.cut.Load(), chunkRef{m.regions[0], 0}
+		lacking.Store(true)
+		defer lacking.Store(false)
+		ch := ref.chunk()
+		check(t, c.reach(ch))
+		ch.mu.Lock()
+		defer ch.mu.Unlock()
+		_, _, err := c.saveStep(ref, ch, 0)
+		check(t, err)
+	}))
 }

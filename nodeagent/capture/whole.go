@@ -39,8 +39,8 @@ func (c *Snapshot) saveStep(ref chunkRef, ch *chunk, unit int) (first, n int, er
 	switch {
 	case ch.saved.count() == count:
 		return 0, count, nil
-	case ch.reached && c.tracker.keepsHuge(ref.region): // the sweep is about to open all of it
-		return 0, 0, ErrOverBudget
+	case ch.reached && c.tracker.keepsHuge(ref.region) && ref.region.has(ref.region.chunkExtent(ref.index)):
+		return 0, 0, ErrOverBudget // the sweep is about to open all of it
 	}
 	if first, n, err = c.saveAround(ref, ch, unit, s); spills && errors.Is(err, ErrOverBudget) {
 		return 0, count, c.saveWhole(ref, ch, true)
