@@ -21,8 +21,12 @@ type holeRelay struct {
 	lacking *atomic.Bool // only half of the first chunk has arrived
 }
 
-func (holeRelay) Check() error                                       { return nil }
-func (holeRelay) Await(context.Context, string, extent.Extent) error { return nil }
+func (holeRelay) Check() error { return nil }
+
+func (r holeRelay) Await(context.Context, string, extent.Extent) error {
+	r.lacking.Store(false)
+	return nil
+}
 
 func (r holeRelay) Has(_ string, e extent.Extent) bool {
 	return !r.lacking.Load() || e.End() <= chunkBytes/2
@@ -165,5 +169,14 @@ func TestSnapshot_LetsAWriterPassWhileTheRestOfItsChunkArrives(t *testing.T) {
 		defer ch.mu.Unlock()
 		_, _, err := c.saveStep(ref, ch, 0)
 		check(t, err)
+	}))
+}
+
+func TestSnapshot_FetchesAChunkForAWriterBeforeTheSweep(t *testing.T) {
+	m := lazyMemory(t, 2)
+	m.fill(maxUnits, 1, 2)
+	check(t, m.checkpoint(nothing, func() {
+		m.relay.(holeRelay).lacking.Store(true)
+		m.fill(maxUnits, 1, 3)
 	}))
 }

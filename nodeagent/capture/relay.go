@@ -73,3 +73,12 @@ func (r *region) await(ctx context.Context, part extent.Extent) error {
 	}
 	return nil
 }
+
+// admitOnArrival has a chunk loaded for which writers wait, and saves it. Otherwise only the sweep would ask for it,
+// which may begin much later. It returns when the cut ends, at the latest.
+func (c *Snapshot) admitOnArrival(ref chunkRef) {
+	if ref.region.await(c.lasts, ref.region.chunkExtent(ref.index)) == nil { // the sweep meets the error, too
+		c.tryAdmit(ref)
+		c.pool.budget.spiller.noteBlocked()
+	}
+}

@@ -82,6 +82,8 @@ type Tracker struct {
 	ahead   chan aheadJob // chunks to save in the background; closed when no more faults are handled
 	closing sync.Once
 
+	fetches sync.WaitGroup // see admitOnArrival
+
 	cut   atomic.Pointer[Snapshot] // newest cut; nil before the first
 	cuts  atomic.Uint64            // number of cuts so far
 	armed atomic.Bool              // a cut is near, so that faults open only captureStep
@@ -193,6 +195,7 @@ func (t *Tracker) start() {
 		}
 		close(t.ahead)
 		savers.Wait()
+		t.fetches.Wait()
 		t.served <- t.faults.Close() // removes the protection
 	}()
 }
@@ -528,8 +531,12 @@ func (t *Tracker) write(ref chunkRef, unit int, begun time.Time) error {
 	case c != nil && ch.meet(c):
 		c.faults.Add(1)
 		var err error
+		arrived := ref.region.has(ref.region.chunkExtent(ref.index))
 		first, n, err = c.saveStep(ref, ch, unit)
 		if errors.Is(err, ErrOverBudget) {
+			if !arrived && ch.blocked.empty() {
+				t.fetches.Go(func() { c.admitOnArrival(ref) })
+			}
 			ch.blocked.set(unit)
 			c.block(ref, begun)
 			t.budget.spiller.noteBlocked()
