@@ -51,22 +51,6 @@ var answers = map[string]table{
 		{"4 GiB, ms", only("memory_mib=4096", spread("values"))},
 		{"n", only("memory_mib=4096", samples("values"))},
 	}},
-	"defaults": {result: "defaults", command: "restart -parts defaults,eager -n 9 -other 7b2673fe", named: []line{
-		{"`fermata restart`", "arm=restart"},
-		{"the first one on a node", "arm=restart, first on its node"},
-		{"QEMU with nothing to load", "arm=bare QEMU, memory in place"},
-		{"until all memory has arrived", "arm=restart, until all is loaded"},
-		{"until 95 % are on huge pages", "arm=restart, until memory is on huge pages"},
-		{"`--eager`", "arm=restart --eager, anonymous"},
-		{"the same with 7b2673fe", "arm=restart --eager, anonymous, other binary"},
-		{"`--eager`, shared memory", "arm=restart --eager, shared"},
-		{"the same with 7b2673fe", "arm=restart --eager, shared, other binary"},
-	}, columns: []column{
-		{"512 MiB, ms", only("memory_mib=512", spread("values"))},
-		{"1 GiB, ms", only("memory_mib=1024", spread("values"))},
-		{"4 GiB, ms", only("memory_mib=4096", spread("values"))},
-		{"n", func(rows []row) string { return samples("values")(rows[:1]) }},
-	}},
 	"recovery": {result: "recovery", command: "recovery -n 5", where: "lease_s=*", by: []string{"lease_s"},
 		columns: []column{
 			{"lease, s", label("lease_s")},

@@ -19,11 +19,7 @@ func headlines(kept results) (string, error) {
 	}
 	const writer, restarts = "order=random;vcpus=1;method=", "arm=checkpoints and restarts"
 	pause, lost := median("pause_ms"), median("lost_ms")
-	memory, lazy := "defaults", "restart, first on its node"
-	if _, measured := kept[memory]; !measured { // shared memory is the default without KVM
-		memory, lazy = "restart", "restart --lazy"
-	}
-	back := func(arm string) string { return figure(memory, "memory_mib=4096;arm="+arm, medianIn(1000, "values")) }
+	back := func(arm string) string { return figure("restart", "memory_mib=4096;arm="+arm, medianIn(1000, "values")) }
 	list := fmt.Sprintf(
 		`- A checkpoint pauses one idle guest for %s ms. Eight that exchange datagrams pause for %s ms each.
 - A guest with one vCPU that rewrites 512 MiB at random and at full speed loses %s ms of work to a checkpoint.
@@ -36,7 +32,7 @@ func headlines(kept results) (string, error) {
 		figure("floor", "case=one guest", pause), figure("floor", "case=8 guests", pause),
 		figure("lostwork", writer+"auto", lost),
 		figure("lostwork", writer+"background-snapshot", lost),
-		back(lazy), back("restart, until all is loaded"), back("bare QEMU, memory in place"),
+		back("restart --lazy"), back("restart, until all is loaded"), back("bare QEMU, memory in place"),
 		figure("loss", restarts, largest("checkpoints")), figure("loss", restarts, largest("restarts")),
 		figure("loss", restarts, sum("lost", "doubled", "reordered")), figure("loss", restarts, sum("sent")),
 		figure("recovery", "lease_s=10", median("answered_s")))

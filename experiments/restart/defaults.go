@@ -57,14 +57,17 @@ func (x rig) measureDefault(ctx context.Context, o options, s series) (err error
 	}), stop}
 	// The node now has a list of the memory that the guest needs first, and the guest's boot files.
 	state := filepath.Dir(x.guestsDir())
-	lists := filepath.Join(state, "touched")
-	forget := func(context.Context) error { return os.RemoveAll(filepath.Join(state, "boot-files")) }
-	move := func(from, to string) step {
-		return func(context.Context) error { return errors.Join(os.RemoveAll(to), os.Rename(from, to)) }
+	lists, copied := filepath.Join(state, "touched"), filepath.Join(x.Dir, "touched")
+	forget := func(context.Context) error {
+		return errors.Join(os.RemoveAll(lists), os.RemoveAll(filepath.Join(state, "boot-files")))
 	}
+	replace := func(dir, by string) step {
+		return func(context.Context) error { return errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(by))) }
+	}
+	steps = append(steps, replace(copied, lists))
 	for range o.n {
 		steps = append(steps, p.bare(s), x.firstLine(s, armDefault), stop,
-			move(lists, lists+".aside"), forget, x.firstLine(s, armUnknown), stop, move(lists+".aside", lists))
+			forget, x.firstLine(s, armUnknown), stop, replace(lists, copied))
 	}
 	return inOrder(ctx, steps...)
 }

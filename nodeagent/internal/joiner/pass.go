@@ -91,7 +91,7 @@ func (w *worker) pass(ctx context.Context) error {
 	return w.refusal
 }
 
-// arrived reports whether a part of block i can be joined. Without a tracker, the filler must have let go of all memory.
+// arrived reports whether a part of block i can be joined. Without a tracker, all memory must have arrived.
 func (w *worker) arrived(t pages.Joiner, i int, part extent.Extent) (bool, error) {
 	if !slices.Contains(w.cluster.Guests(), w.guest) { // after a rollback in place, other memory may be excluded
 		return false, vmm.ErrGone
