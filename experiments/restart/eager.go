@@ -5,70 +5,39 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"slices"
 
 	"fermata/protocol/api"
 	"fermata/vmm/qemu"
 )
 
-// measureEager restarts one checkpoint with each binary and each kind of memory. The other binary takes it, because
-// that may be the older one.
 func measureEager(ctx context.Context, o options, doc *document) error {
 	s, app := newStorage(series{doc, "eager", 1024})
-	binaries := map[string]string{"": o.fermata}
-	if o.other != "" {
-		binaries[otherBinary], o.fermata = o.other, o.other
-	}
-	return withRig(ctx, o, func(first rig) error {
-		s.note("eager: filling the memory of a guest")
-		if _, err := first.prepare(ctx, name, s.mib, app, nil); err != nil {
+	for _, kind := range []qemu.MemoryKind{qemu.MemoryAnonymous, qemu.MemoryShared} {
+		arm := fmt.Sprintf("%s, %s", armEager, kind)
+		prepare := func(x rig) (string, error) {
+			s.note("eager: filling the %s memory of a guest", kind)
+			return x.prepare(ctx, name, s.mib, app, nil)
+		}
+		err := withNodes(ctx, o, prepare, func(nodes []*node) error {
+			s.note("eager: restarting")
+			var round []step
+			for _, n := range nodes {
+				round = append(round, cache(filepath.Join(n.Dir, "repository")), s.recycle,
+					s.timed(arm+n.suffix, n.back(name, 1, api.WayEager, "restart", name, "--eager")),
+					n.do("cluster", "stop", name))
+			}
+			return inOrder(ctx, slices.Repeat(round, o.n)...)
+		}, "--guest-memory", string(kind))
+		if err != nil {
 			return err
 		}
-		for _, kind := range []qemu.MemoryKind{qemu.MemoryAnonymous, qemu.MemoryShared} {
-			s.note("eager: restarting with %s memory", kind)
-			arm := fmt.Sprintf("%s, %s", armEager, kind)
-			var round []step
-			measure := func() (err error) {
-				for i := 0; i < o.n && err == nil; i++ {
-					err = inOrder(ctx, round...)
-				}
-				return err
-			}
-			for suffix, binary := range binaries { // each starts its lab around the measurement
-				inner := measure
-				measure = func() error {
-					o.fermata = binary
-					return first.withTwin(ctx, o, kind, func(x rig) error {
-						round = append(round, cache(filepath.Join(first.Dir, "repository")), s.recycle,
-							s.timed(arm+suffix, x.back(name, 1, api.WayEager, "restart", name, "--eager")),
-							x.do("cluster", "stop", name))
-						return inner()
-					})
-				}
-			}
-			if err := measure(); err != nil {
-				return err
-			}
-			if o.other != "" {
-				s.atMost(arm+", over the other binary", 0.75, s.median(arm)/s.median(arm+otherBinary))
-			}
+		if o.other != "" {
+			s.atMost(arm+", over the other binary", 0.75, s.median(arm)/s.median(arm+otherBinary))
 		}
-		return nil
-	})
-}
-
-// withTwin calls use with a new lab whose repository has hard links to the files of x's.
-func (x rig) withTwin(ctx context.Context, o options, kind qemu.MemoryKind, use func(rig) error) error {
-	dir, err := os.MkdirTemp(x.Dir, "twin")
-	if err != nil {
-		return err
 	}
-	link := exec.CommandContext(ctx, "cp", "-alT", filepath.Join(x.Dir, "repository"), dir)
-	if out, err := link.CombinedOutput(); err != nil {
-		return fmt.Errorf("%w: %s", err, out)
-	}
-	return withRig(ctx, o, use, "--repository", dir, "--guest-memory", string(kind))
+	return nil
 }
 
 // cache reads all files below a directory into the page cache, from which a virtual machine may drop them soon.

@@ -21,8 +21,10 @@ const (
 )
 
 // withNodes calls use with a lab for the binary that is measured, and with one for -other, if that is set. Each has a
-// stopped cluster with one checkpoint.
-func withNodes(ctx context.Context, o options, prepare func(rig) (string, error), use func([]*node) error) error {
+// stopped cluster with one checkpoint. args are those of withRig.
+func withNodes(
+	ctx context.Context, o options, prepare func(rig) (string, error), use func([]*node) error, args ...string,
+) error {
 	with := func(o options, suffix string, use func(*node) error) error {
 		return withRig(ctx, o, func(x rig) error {
 			checkpoint, err := prepare(x)
@@ -30,7 +32,7 @@ func withNodes(ctx context.Context, o options, prepare func(rig) (string, error)
 				return err
 			}
 			return use(&node{x, suffix, checkpoint})
-		})
+		}, args...)
 	}
 	return with(o, "", func(ours *node) error {
 		if o.fermata = o.other; o.other == "" {
