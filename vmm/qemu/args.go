@@ -102,7 +102,7 @@ func (c Config) devices() []string {
 			card += fmt.Sprintf(",host_mtu=%d", n.MTU)
 		}
 		if n.TAP {
-			card += c.tapProperties()
+			card += c.tapProperties(n)
 		}
 		out = append(out, card)
 	}

@@ -220,6 +220,11 @@ type NIC struct {
 	TAP  bool     `json:"tap,omitempty"`
 	File *os.File `json:"-"`
 	Keep *os.File `json:"-"`
+
+	// Queues is at least 1 for a card on a TAP device whose frames the caller records. Such a card always has the offloads
+	// for TCP and no others, so its device needs IFF_VNET_HDR. File is its first queue, and Further has the rest.
+	Queues  int            `json:"queues,omitempty"`
+	Further *FurtherQueues `json:"-"`
 }
 
 // firstNICFile is the descriptor number of the first card's File in QEMU. 0 to 2

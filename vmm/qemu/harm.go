@@ -75,6 +75,9 @@ func (c Config) Deafness(tag string) (begin, end []qmp.Call, _ error) {
 		Backend backend `json:"backend"`
 	}
 	for i, n := range c.NICs {
+		if n.Queues > 0 { // the caller has its frames
+			continue
+		}
 		if n.TAP && c.Offloads() && c.Accel == KVM {
 			return nil, nil, fmt.Errorf("%w: card %s is on a bridge and uses vhost-net", vmm.ErrUnsupported, n.Name)
 		}

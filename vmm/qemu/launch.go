@@ -224,7 +224,8 @@ func (c Config) start(version qmp.Version, steps *undo.Stack) (*process.Process,
 		}
 		order = append(order, n.File, keep) // guestFD, keepFD
 	}
-	order = append(order, files[5:]...) // portFD
+	order = append(order, c.furtherFiles(null)...) // furtherFD
+	order = append(order, files[5:]...)            // portFD
 	layers, opened, err := c.openLayers()
 	files = append(files, opened...)
 	if err != nil {

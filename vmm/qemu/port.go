@@ -25,7 +25,7 @@ func (c Config) ports() []port {
 }
 
 // portFD returns the descriptor number of port i's listener in QEMU.
-func (c Config) portFD(i int) int { return guestFD(len(c.NICs)) + i }
+func (c Config) portFD(i int) int { return c.furtherFD(len(c.NICs)) + i }
 
 // DialTool implements vmm.ToolHolder.
 func (m *Machine) DialTool(ctx context.Context) (net.Conn, error) {

@@ -19,7 +19,10 @@ func (c Config) Offloads() bool { return c.RNG || c.GenerationID != "" }
 
 // tapProperties returns the further properties of a card on a TAP device. Whether vhost-net can reset a queue depends
 // on the kernel. Without that feature, a guest can be restored with and without vhost-net.
-func (c Config) tapProperties() string {
+func (c Config) tapProperties(n NIC) string {
+	if n.Queues > 0 {
+		return ",queue_reset=off" + c.onlyTCPOffloads() + n.queueProperties()
+	}
 	if c.Offloads() {
 		return ",queue_reset=off"
 	}
@@ -31,6 +34,8 @@ func (c Config) netdevArgument(i int) string {
 	switch n := c.NICs[i]; {
 	case !n.TAP:
 		return fmt.Sprintf("dgram,id=%s,local.type=fd,local.str=%d", netdevID(n.Name), guestFD(i))
+	case n.Queues > 1:
+		return c.multiQueueArgument(i)
 	case n.Keep == nil:
 		return fmt.Sprintf("tap,id=%s,fd=%d", netdevID(n.Name), guestFD(i))
 	default:
@@ -44,11 +49,17 @@ func (c *Config) openVhost(device string) (closeAll func() error) {
 	var opened []*os.File
 	c.NICs = slices.Clone(c.NICs)
 	for i, n := range c.NICs {
-		if !n.TAP || n.Keep != nil || !c.Offloads() || c.Accel != KVM {
+		if !n.TAP || n.Keep != nil || !c.Offloads() && n.Queues == 0 || c.Accel != KVM {
 			continue
 		}
-		if f, err := os.OpenFile(device, os.O_RDWR, 0); err == nil {
-			c.NICs[i].Keep, opened = f, append(opened, f)
+		var own []*os.File
+		for range max(n.Queues, 1) {
+			if f, err := os.OpenFile(device, os.O_RDWR, 0); err == nil {
+				own = append(own, f)
+			}
+		}
+		if opened = append(opened, own...); len(own) == max(n.Queues, 1) {
+			c.NICs[i].Keep, c.NICs[i].Further = own[0], &FurtherQueues{TAP: n.further().TAP, vhost: own[1:]}
 		}
 	}
 	return func() (err error) {

@@ -129,6 +129,7 @@ func (c Config) validateFiles() error {
 	for _, n := range c.NICs {
 		if n.TAP {
 			p.unless(n.File != nil, "network card %s: no TAP device given", n.Name)
+			p.unless(len(n.further().TAP) == max(n.Queues-1, 0), "network card %s: want a file for each queue", n.Name)
 			continue
 		}
 		p.add(datagramSocket(n.File), "network card %s: file", n.Name)
