@@ -15,7 +15,7 @@ import (
 func (s *Server) call(ctx context.Context, f *fabric.Fabric, in incoming) (out reply, frames []byte, err error) {
 	r := in.request
 	switch r.Op {
-	case opJoin, opUplink:
+	case opJoin, opJoinTap, opUplink:
 		return reply{}, nil, join(f, r, in.files)
 	}
 	defer closeFiles(in.files) // other requests need no descriptors
@@ -43,6 +43,8 @@ func (s *Server) call(ctx context.Context, f *fabric.Fabric, in incoming) (out r
 		if recorded, err = fabric.DecodeFrames(in.frames); err == nil {
 			err = f.Inject(r.Cluster, fabric.PortKey{Guest: r.Guest, NIC: r.NIC}, recorded)
 		}
+	case opRefill:
+		err = f.Refill(r.Cluster, r.Guest)
 	case opDurable:
 		f.Durable(r.Cluster, r.Epoch)
 	case opBeginFault:
@@ -76,6 +78,8 @@ func cutCall(ctx context.Context, f *fabric.Fabric, r request) (out reply, frame
 		err = f.SendMarkers(r.Cluster, r.Epoch)
 	case opWaitMarkers:
 		err = f.WaitMarkers(ctx, r.Cluster, r.Epoch)
+	case opAwaitFlush:
+		out.Lost, err = f.AwaitFlush(ctx, r.Cluster, r.Epoch)
 	case opChannelState:
 		var state map[fabric.PortKey][][]byte
 		state, err = f.ChannelState(r.Cluster, r.Epoch)
@@ -103,14 +107,17 @@ func join(f *fabric.Fabric, r request, files []*os.File) error {
 			Cluster: r.Cluster, Network: r.Network, Outside: r.Outside, Device: files[0], Gateway: r.Gateway,
 		})
 	}
+	cfg := fabric.PortConfig{Cluster: r.Cluster, Network: r.Network, Guest: r.Guest, NIC: r.NIC, MAC: r.MAC, Gated: r.Gated}
+	if r.Op == opJoinTap {
+		cfg.Kernel = &fabric.KernelCard{Tap: files, Peers: r.Members}
+		return f.Join(cfg)
+	}
 	if len(files) != 2 {
 		closeFiles(files)
 		return fmt.Errorf("attach nic: got %d descriptors, want 2: %w", len(files), fabric.ErrMalformed)
 	}
-	return f.Join(fabric.PortConfig{
-		Cluster: r.Cluster, Network: r.Network, Guest: r.Guest, NIC: r.NIC, MAC: r.MAC, Gated: r.Gated,
-		FabricEnd: files[0], GuestEnd: files[1],
-	})
+	cfg.FabricEnd, cfg.GuestEnd = files[0], files[1]
+	return f.Join(cfg)
 }
 
 // trace sends one reply for each batch of events. It returns the error that ended the trace, for

@@ -32,6 +32,7 @@ type Plane interface {
 	// one of these processes does, and limits the size of their output files.
 	Belongs(cluster, guest string, p Process) error
 	Inject(cluster string, nic fabric.PortKey, frames [][]byte) error
+	Refill(ctx context.Context, cluster, guest string) error
 	AttachUplink(cfg fabric.UplinkConfig) error
 	Durable(cluster string, epoch uint64)
 
@@ -51,6 +52,7 @@ type Plane interface {
 	Ungate(cluster, guest string) error
 	SendMarkers(ctx context.Context, cluster string, epoch uint64) error
 	WaitMarkers(ctx context.Context, cluster string, epoch uint64) error
+	AwaitFlush(ctx context.Context, cluster string, epoch uint64) (missing uint64, err error)
 	ChannelState(ctx context.Context, cluster string, epoch uint64) (map[fabric.PortKey][][]byte, error)
 	EndCut(cluster string, epoch uint64)
 

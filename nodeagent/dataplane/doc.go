@@ -44,6 +44,9 @@
 // arrives twice: a peer discards its unacknowledged records, because they may have been delivered. Injected
 // faults on the wire end, and the frames that they keep are lost.
 //
+// With the transport kernel, frames between cards go on without a data plane, unless their receiver was gated.
+// All other frames of such cards are lost until a new process has joined them.
+//
 // The new process gives the node's guests the epoch of the last round that its member has journaled. No guest
 // can have a newer colour, so an uplink does not release their frames too early (I17 of PROTOCOL.md). The new
 // process also refuses to begin a cut of that epoch. The recorded frames of a restart are kept in a file

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"fermata/internal/kernelnet"
 	"fermata/nodeagent/fabric"
 	"fermata/nodeagent/fabric/impair"
 	"fermata/nodeagent/fencer"
@@ -39,8 +40,8 @@ const (
 	// maxFrames bounds the frames of one message, in bytes. The channel state of all NICs of a
 	// cluster has at most fabric.DefaultTotalBytes, unless Settings.FrameBytes allows more.
 	maxFrames = fabric.DefaultTotalBytes
-	// maxFiles is the number of descriptors of a NIC's socket pair.
-	maxFiles = 2
+	// maxFiles is the number of descriptors of a NIC with the most queues.
+	maxFiles = kernelnet.MaxQueues
 )
 
 // protocolVersion must change whenever an older process would misunderstand a request. An agent
@@ -83,6 +84,9 @@ const (
 	opTrace        op = "trace"
 	opBeginFault   op = "begin-fault"
 	opReadFault    op = "read-fault"
+	opJoinTap      op = "join-tap" // Join with PortConfig.Kernel; its peers are the members
+	opRefill       op = "refill"
+	opAwaitFlush   op = "await-flush"
 )
 
 // request is a request of the agent. Each op uses the fields that correspond to the parameters of

@@ -40,15 +40,16 @@ func (c *Client) ClusterStats(cluster string) (fabric.ClusterStats, error) {
 
 // Join implements Plane.
 func (c *Client) Join(cfg fabric.PortConfig) error {
-	if cfg.FabricEnd == nil || cfg.GuestEnd == nil {
+	r := request{Op: opJoin, Cluster: cfg.Cluster, Network: cfg.Network, Guest: cfg.Guest, NIC: cfg.NIC, MAC: cfg.MAC, Gated: cfg.Gated}
+	files := []*os.File{cfg.FabricEnd, cfg.GuestEnd}
+	if cfg.Kernel != nil {
+		r.Op, r.Members, files = opJoinTap, cfg.Kernel.Peers, cfg.Kernel.Tap
+	} else if cfg.FabricEnd == nil || cfg.GuestEnd == nil {
 		return fmt.Errorf("attach nic %s/%s of cluster %s: one end of the socket pair is missing", cfg.Guest, cfg.NIC, cfg.Cluster)
 	}
 	// The call sends copies of the descriptors to the process.
-	defer cfg.FabricEnd.Close()
-	defer cfg.GuestEnd.Close()
-	_, _, err := c.call(context.Background(), request{
-		Op: opJoin, Cluster: cfg.Cluster, Network: cfg.Network, Guest: cfg.Guest, NIC: cfg.NIC, MAC: cfg.MAC, Gated: cfg.Gated,
-	}, nil, cfg.FabricEnd, cfg.GuestEnd)
+	defer closeFiles(files)
+	_, _, err := c.call(context.Background(), r, nil, files...)
 	return err
 }
 
@@ -65,6 +66,12 @@ func (c *Client) Belongs(cluster, guest string, p Process) error {
 // Inject implements Plane.
 func (c *Client) Inject(cluster string, nic fabric.PortKey, frames [][]byte) error {
 	_, _, err := c.call(context.Background(), request{Op: opInject, Cluster: cluster, Guest: nic.Guest, NIC: nic.NIC}, fabric.EncodeFrames(frames))
+	return err
+}
+
+// Refill implements Plane.
+func (c *Client) Refill(ctx context.Context, cluster, guest string) error {
+	_, _, err := c.call(ctx, request{Op: opRefill, Cluster: cluster, Guest: guest}, nil)
 	return err
 }
 
@@ -136,6 +143,12 @@ func (c *Client) SendMarkers(ctx context.Context, cluster string, epoch uint64) 
 func (c *Client) WaitMarkers(ctx context.Context, cluster string, epoch uint64) error {
 	_, _, err := c.call(ctx, request{Op: opWaitMarkers, Cluster: cluster, Epoch: epoch}, nil)
 	return err
+}
+
+// AwaitFlush implements Plane.
+func (c *Client) AwaitFlush(ctx context.Context, cluster string, epoch uint64) (missing uint64, err error) {
+	answer, _, err := c.call(ctx, request{Op: opAwaitFlush, Cluster: cluster, Epoch: epoch}, nil)
+	return answer.Lost, err
 }
 
 // ChannelState implements Plane.

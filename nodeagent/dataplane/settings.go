@@ -107,6 +107,11 @@ func (i Inside) Gate(_ context.Context, cluster, guest string, limit time.Durati
 	return i.Fabric.Gate(cluster, guest, limit)
 }
 
+// Refill implements Plane.
+func (i Inside) Refill(_ context.Context, cluster, guest string) error {
+	return i.Fabric.Refill(cluster, guest)
+}
+
 // SendMarkers implements Plane.
 func (i Inside) SendMarkers(_ context.Context, cluster string, epoch uint64) error {
 	return i.Fabric.SendMarkers(cluster, epoch)

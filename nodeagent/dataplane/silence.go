@@ -31,7 +31,7 @@ var errLate = errors.New("the data plane has not answered in time")
 // other nodes, which ends with the caller's context.
 func (c *Client) budgetOf(r request) time.Duration {
 	switch r.Op {
-	case opWaitMarkers:
+	case opWaitMarkers, opAwaitFlush:
 		return 0
 	case opStats, opFence, opOrders:
 		return min(statsBudget, c.callBudget)

@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 
+	"fermata/internal/kernelnet"
 	"fermata/nodeagent/fabric/frame"
 	"fermata/nodeagent/fabric/port"
 )
@@ -35,6 +36,8 @@ type PortConfig struct {
 	// to QEMU.
 	FabricEnd *os.File
 	GuestEnd  *os.File
+	// Kernel takes their place if it is not nil. Attach takes ownership of its files likewise.
+	Kernel *KernelCard
 
 	// Gated attaches the NIC with its gate closed, for a guest that is not running yet.
 	Gated bool
@@ -52,12 +55,15 @@ func (f *Fabric) Attach(cfg PortConfig) (*Port, error) {
 				err = errors.Join(err, end.Close())
 			}
 		}
+		if cfg.Kernel != nil {
+			_ = cfg.Kernel.files().Close() // its card may have closed them
+		}
 		return nil, err
 	}
 	return p, nil
 }
 
-func (f *Fabric) attach(cfg PortConfig) (*Port, error) {
+func (f *Fabric) attach(cfg PortConfig) (_ *Port, err error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
@@ -69,8 +75,22 @@ func (f *Fabric) attach(cfg PortConfig) (*Port, error) {
 	if err != nil {
 		return nil, err
 	}
+	key := PortKey{Guest: cfg.Guest, NIC: cfg.NIC}
+	var card *kernelnet.Card
+	if cfg.Kernel != nil {
+		if card, err = n.kernel.attach(cfg); err != nil {
+			return nil, err
+		}
+		defer func() {
+			if err != nil {
+				err = errors.Join(err, n.kernel.leave(key), card.Close())
+			}
+		}()
+	}
 	p, err := port.New(port.Config{
-		Key:       PortKey{Guest: cfg.Guest, NIC: cfg.NIC},
+		Key:       key,
+		Card:      card,
+		Bypassed:  n.publish,
 		MAC:       frame.MAC(cfg.MAC),
 		Network:   n.name,
 		NetworkID: n.id,
@@ -104,7 +124,9 @@ func (cfg PortConfig) validate() error {
 	errs := []error{
 		checkName("network", cfg.Network), checkName("guest", cfg.Guest), checkName("nic", cfg.NIC), port.CheckMAC(cfg.MAC),
 	}
-	if cfg.FabricEnd == nil || cfg.GuestEnd == nil {
+	if cfg.Kernel != nil && len(cfg.Kernel.Tap) == 0 {
+		errs = append(errs, errors.New("tap: missing"))
+	} else if cfg.Kernel == nil && (cfg.FabricEnd == nil || cfg.GuestEnd == nil) {
 		errs = append(errs, errors.New("socket pair: one end is missing"))
 	}
 	return errors.Join(errs...)

@@ -27,7 +27,7 @@ type cluster struct {
 	done      chan struct{}  // closed when removal begins
 	peered    chan struct{}  // closed by the first call of SetPeers, through introduce
 	introduce func()         // immutable
-	handlers  sync.WaitGroup // connections that deliver into the cluster; Add only under mu and while not closed
+	handlers  sync.WaitGroup // connections that deliver into the cluster, and flushes; Add only under mu and while not closed
 
 	epoch   atomic.Uint64 // epoch of the last cut that the whole node has passed; changes under mu
 	openCut port.OpenCut  // its Epoch and Patience change under mu
@@ -43,6 +43,7 @@ type cluster struct {
 	bound    bindings                  // guarded by mu; replaced, never changed in place
 	inbound  map[string]*link.Receiver // guarded by mu; by node
 	markers  map[string]uint64         // guarded by mu; epoch of the newest marker from each node
+	flushes  map[string]peerFlush      // guarded by mu; by node
 	cut      *nodeCut                  // guarded by mu; nil: no cut is open
 	gates    map[string]*time.Timer    // guarded by mu; by guest; each opens gates that were closed by Gate and not reopened in time
 	changed  frame.Signal              // guarded by mu; raised by a marker, a new cut, and the end of a cut or the cluster
@@ -92,6 +93,7 @@ func (f *Fabric) ContinueCluster(name string, since, epoch uint64) error {
 		links:    make(map[string]*link.Sender),
 		inbound:  make(map[string]*link.Receiver),
 		markers:  make(map[string]uint64),
+		flushes:  make(map[string]peerFlush),
 		gates:    make(map[string]*time.Timer),
 	}
 	c.introduce = sync.OnceFunc(func() { close(c.peered) })
@@ -239,6 +241,7 @@ func (c *cluster) close() error {
 		t.Stop()
 	}
 	clear(c.gates)
+	c.cut.abandon()
 	c.changed.Raise()
 	c.mu.Unlock()
 
@@ -254,5 +257,8 @@ func (c *cluster) close() error {
 		c.lost.Add(l.Close())
 	}
 	c.handlers.Wait()
+	for _, n := range c.allNetworks() {
+		errs = append(errs, n.kernel.close())
+	}
 	return errors.Join(errs...)
 }

@@ -19,6 +19,7 @@ type nodeCut struct {
 	members map[string]bool // immutable; the other nodes of the round
 	marked  bool            // guarded by cluster.mu; this node has sent its markers
 	counted bool            // guarded by cluster.mu; the recorded frames are in the ports' counters
+	flush   *flush          // guarded by cluster.mu; nil before the markers, and without networks in the kernel
 }
 
 // BeginCut opens the cut of an epoch. From now on, links queue more frames before they hold
@@ -72,6 +73,7 @@ func (c *cluster) replaceCut(epoch uint64, members map[string]bool, patience tim
 			return nil, fmt.Errorf("peer %s is not a member: no channel state would record its frames", node)
 		}
 	}
+	c.cut.abandon()
 	c.cut = &nodeCut{epoch: epoch, members: members}
 	c.openCut.Patience.Store(int64(patience))
 	c.openCut.Epoch.Store(epoch)
@@ -195,6 +197,7 @@ func (c *cluster) sendMarkers(epoch uint64) error {
 		}
 	}
 	c.epoch.Store(epoch)
+	c.beginFlush(ct)
 	for node := range ct.members {
 		if l := c.links[node]; l != nil {
 			l.SendMarker(epoch)
@@ -286,6 +289,9 @@ func (c *cluster) channelState(epoch uint64) (map[PortKey][][]byte, error) {
 	if !ct.marked {
 		return nil, fmt.Errorf("this node has not sent its markers: %w", ErrChannelsOpen)
 	}
+	if err := ct.flush.check(); err != nil {
+		return nil, err
+	}
 	state := make(map[PortKey][][]byte)
 	for key, p := range c.ports {
 		frames, err := p.Recorded()
@@ -318,6 +324,7 @@ func (f *Fabric) EndCut(cluster string, epoch uint64) {
 	if c.cut == nil || c.cut.epoch != epoch {
 		return
 	}
+	c.cut.abandon()
 	c.cut = nil
 	c.openCut.Epoch.Store(0)
 	c.closeChannels()

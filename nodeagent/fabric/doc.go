@@ -127,6 +127,14 @@
 // A frame that a rule keeps is in flight: a cut records it like a queued one, and does not wait for
 // it. Such frames hold up no sender. If there are too many, further ones are dropped.
 //
+// # Networks in the kernel
+//
+// With the transport kernel, a port has taps instead of a socket pair (kernel.go, package
+// internal/kernelnet). Frames between the NICs of the specification then bypass the fabric, except
+// while their receiver is gated or a fault lasts. They have no colour, so the cut must be a barrier,
+// with AwaitFlush before ChannelState (flush.go). For these frames, F1 holds within a flow, and a
+// full queue drops them instead of holding up their sender. Port.Refill is an exception to F3.
+//
 // # Buffers
 //
 // Each reader of a port, a link or an uplink has a buffer of its own, and lends its frames to
@@ -147,6 +155,7 @@
 //	Fabric.mu
 //	  cluster.mu
 //	    network.mu
+//	    kernelSide.mu
 //	    uplink.mu
 //	    link.Sender.mu
 //	    Port.mu

@@ -1,6 +1,7 @@
 package fabric
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -23,14 +24,22 @@ func (f *Fabric) BeginFault(cluster string, since uint64, rule impair.Rule, chec
 	case checkOnly:
 		err = c.faults.Check(rule)
 	default:
-		if err = c.faults.Begin(port.Now(), rule); rule.Cushion != "" {
-			c.applyFaults()
-		}
+		err = c.beginFault(rule)
 	}
 	if err != nil {
 		return fmt.Errorf("begin a fault in cluster %s: %w", cluster, err)
 	}
 	return nil
+}
+
+func (c *cluster) beginFault(rule impair.Rule) error {
+	err := c.faults.Begin(port.Now(), rule)
+	if c.applyFaults(); err == nil && rule.Deaf {
+		for _, p := range c.portsOf(rule.Cushion) {
+			err = errors.Join(err, p.Purge())
+		}
+	}
+	return err
 }
 
 // ReadFault returns what a rule has done, also after its time. With end, it first ends the rule, which releases the

@@ -41,13 +41,13 @@ func (f *Fabric) Join(cfg PortConfig) error {
 
 // Leave detaches all NICs of a guest. A guest without NICs is not an error.
 func (f *Fabric) Leave(cluster, guest string) error {
-	ports, err := f.portsOf(cluster, guest)
+	c, err := f.clusterNamed(cluster)
 	if err != nil {
 		return ignoreUnknown(err)
 	}
 	var errs []error
-	for _, p := range ports {
-		errs = append(errs, p.Detach())
+	for _, p := range c.portsOf(guest) {
+		errs = append(errs, c.kernelOf(p).leave(p.Key()), p.Detach())
 	}
 	return errors.Join(errs...)
 }
@@ -244,7 +244,9 @@ func ignoreUnknown(err error) error {
 func (c *cluster) portStatus() []PortStatus {
 	var all []PortStatus
 	for _, p := range c.allPorts() {
-		all = append(all, PortStatus{p.Key(), p.Stats()})
+		stats := p.Stats()
+		stats.Dropped.Tap += c.kernelOf(p).dropped(p.Key())
+		all = append(all, PortStatus{p.Key(), stats})
 	}
 	return all
 }

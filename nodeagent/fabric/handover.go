@@ -42,6 +42,8 @@ type networkState struct {
 	Ports  []port.State
 	Uplink *uplinkState  // nil: this node has none
 	Learnt []learntState // for each station, the least recently seen first
+
+	KernelPeers []string // see KernelCard
 }
 
 type uplinkState struct {
@@ -178,6 +180,9 @@ func (c *cluster) freeze() (s clusterState, err error) {
 }
 
 func (n *network) freeze() (s networkState, err error) {
+	if kernel := n.kernel.opened(); kernel != nil {
+		s.KernelPeers = kernel.Peers()
+	}
 	s.Ports = make([]port.State, len(n.ports))
 	for i, p := range n.ports {
 		if s.Ports[i], err = p.Freeze(); err != nil {
@@ -260,10 +265,16 @@ func (n *network) resume(s networkState) error {
 	c := n.cluster
 	for _, state := range s.Ports {
 		delete(n.stations.bound, state.MAC) // a port keeps its address even if a peer lists it; see setLinks
-		p, err := c.fabric.Attach(PortConfig{
+		cfg := PortConfig{
 			Cluster: c.name, Network: n.name, Guest: state.Key.Guest, NIC: state.Key.NIC, MAC: state.MAC[:], Gated: true,
-			FabricEnd: os.NewFile(uintptr(state.FabricEnd), "fabric-end"), GuestEnd: os.NewFile(uintptr(state.GuestEnd), "guest-end"),
-		})
+		}
+		if len(state.Taps) > 0 {
+			cfg.Kernel = handedCard(state.Taps, s.KernelPeers)
+		} else {
+			cfg.FabricEnd = os.NewFile(uintptr(state.FabricEnd), "fabric-end")
+			cfg.GuestEnd = os.NewFile(uintptr(state.GuestEnd), "guest-end")
+		}
+		p, err := c.fabric.Attach(cfg)
 		if err == nil {
 			err = p.Resume(state)
 		}

@@ -24,6 +24,8 @@ type network struct {
 	name    string   // immutable
 	id      uint64   // immutable
 
+	kernel kernelSide
+
 	traces atomic.Pointer[[]*trace] // never nil; the list is replaced under mu, never changed in place
 
 	mu sync.Mutex

@@ -70,6 +70,9 @@ func (c *cluster) traceNetwork(ctx context.Context, name string, report func([]T
 	t := &trace{events: make(chan Traced, traceRoom)}
 	n.addTrace(t)
 	defer n.dropTrace(t)
+	before := n.kernel.untraced()
+	n.kernel.trace(1)
+	defer n.kernel.trace(-1)
 	batch := make([]Traced, 0, traceBatch)
 	for {
 		select {
@@ -90,7 +93,7 @@ func (c *cluster) traceNetwork(ctx context.Context, name string, report func([]T
 				more = false
 			}
 		}
-		if err := report(batch, t.lost.Load()); err != nil {
+		if err := report(batch, t.lost.Load()+max(n.kernel.untraced(), before)-before); err != nil {
 			return err
 		}
 	}

@@ -100,6 +100,15 @@ func (l *Line) Cushioned(now Time) bool {
 	return l.cushion(now) != nil
 }
 
+// Deaf reports whether a rule drops all frames for the card's guest; see Rule.Deaf.
+func (l *Line) Deaf(now Time) bool {
+	l.table.mu.Lock()
+	defer l.table.mu.Unlock()
+	return slices.ContainsFunc(l.table.stages, func(s *stage) bool {
+		return s.Rule.Deaf && s.Rule.Cushion == l.guest && now < s.Until
+	})
+}
+
 // Overflows reports whether a cushioned card has to drop a frame, with which so many bytes would wait. It counts that.
 func (l *Line) Overflows(now Time, bytes int) bool {
 	if bytes <= MaxWaiting && !l.memory.IsHalfUsed() {

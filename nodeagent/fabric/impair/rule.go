@@ -75,6 +75,8 @@ type Rule struct {
 	// Cushion names a guest that a fault keeps from taking its frames. Its senders never wait for it: up to MaxWaiting
 	// bytes wait in the queue of each card, and further frames are dropped. Such a rule needs no Cards.
 	Cushion string
+	// Deaf says that this guest is down, and loses all its frames instead.
+	Deaf bool
 }
 
 // check returns ErrRefused if the rule makes no sense.

@@ -37,6 +37,9 @@ func (l *Sender) Freeze() SenderState {
 		if r.kind == recordSigned {
 			p.Sender = r.record().frame().Sender
 		}
+		if r.kind.isNote() { // its cut is abandoned, so a marker that says nothing keeps its place in the sequence
+			p = Pending{Epoch: l.cfg.Since}
+		}
 		s.Queue = append(s.Queue, p)
 	}
 	return s

@@ -351,6 +351,8 @@ func (r *Receiver) process(records []record, sequence uint64) (int, error) {
 		return 0, fmt.Errorf("%s %d after record %d: %w", first.kind, first.sequence, sequence-1, frame.ErrMalformed)
 	case first.kind == recordMarker:
 		return 1, r.cluster.TakeMarker(r, first.epoch)
+	case first.kind.isNote():
+		return 1, r.takeNote(first)
 	case !first.kind.isFrame():
 		return 0, fmt.Errorf("got a %s, want a frame or a marker: %w", first.kind, frame.ErrMalformed)
 	case !borrows:

@@ -27,6 +27,8 @@ import (
 //	                             record processed
 //	hold    14 a flow            0                  0               0
 //	signed  that of a frame + 6  as in a frame
+//	count   8: frames, u64       1 + predecessor's  of the cut      NetworkID
+//	ready   0                    1 + predecessor's  of the cut      0
 //
 // A signed record is a frame whose source address is not that of its sender's card, which follows
 // it. A peer whose welcome does not ask for them gets a plain frame.
@@ -49,6 +51,8 @@ const (
 	// guests take them more slowly than they arrive.
 	recordHold   recordType = 4
 	recordSigned recordType = 5
+	recordCount  recordType = 6 // see Flusher
+	recordReady  recordType = 7
 )
 
 func (t recordType) String() string {
@@ -63,6 +67,10 @@ func (t recordType) String() string {
 		return "hold"
 	case recordSigned:
 		return "signed frame"
+	case recordCount:
+		return "count"
+	case recordReady:
+		return "ready"
 	default:
 		return fmt.Sprintf("type %d", uint8(t))
 	}
@@ -201,7 +209,11 @@ func decodeHeader(h [recordHeader]byte) (record, int, error) {
 		if n := int(length) - signatureLen; n < frame.Min || n > frame.Max {
 			return record{}, 0, fmt.Errorf("signed frame of %d bytes: %w", length, frame.ErrMalformed)
 		}
-	case recordMarker, recordAck:
+	case recordCount:
+		if length != countLen {
+			return record{}, 0, fmt.Errorf("count of %d bytes: %w", length, frame.ErrMalformed)
+		}
+	case recordMarker, recordAck, recordReady:
 		if length != 0 || rec.network != 0 {
 			return record{}, 0, fmt.Errorf("%s with a payload or a network: %w", rec.kind, frame.ErrMalformed)
 		}

@@ -203,7 +203,7 @@ func (p *Port) EndCut() {
 // EgressIdle reports whether every frame that the guest has sent is switched. The order of the
 // two checks matters; see wire.receiver.
 func (p *Port) EgressIdle() (bool, error) {
-	n, err := p.wire.unreadByFabric()
+	n, err := p.medium.unreadByFabric()
 	if err != nil {
 		return false, err
 	}

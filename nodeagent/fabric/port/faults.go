@@ -43,7 +43,7 @@ func (p *Port) impair(fr frame.Frame) (_ frame.Frame, single bool) {
 }
 
 // ApplyFaults queues the frames that faults no longer keep. It must be called when a rule was ended before its time,
-// and when a cushion has begun.
+// and when one has begun.
 func (p *Port) ApplyFaults() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -73,6 +73,11 @@ func (p *Port) absorb(fr frame.Frame) {
 func (p *Port) applyFaults() {
 	p.alarm.at = 0
 	p.queueAll(p.noteResult(p.line.Advance(Now())))
+	if p.line.Idle() {
+		p.medium.review()
+	} else {
+		p.medium.divert()
+	}
 }
 
 // noteResult counts the dropped frames, sets the alarm, and returns the frames for the guest.
@@ -122,4 +127,29 @@ func (p *Port) clearLine() {
 	if p.alarm.timer != nil {
 		p.alarm.timer.Stop()
 	}
+}
+
+// Purge discards the frames that are on their way to a guest that a rule has made deaf.
+func (p *Port) Purge() error {
+	t, has := p.medium.(*taps)
+	if !has {
+		return nil // QEMU discards them
+	}
+	p.mu.Lock()
+	was := p.phase
+	err := p.stopWriting()
+	for err == nil && p.queue.Len() > 0 {
+		p.countFlooded(p.queue.PopFront().Frame, -1)
+		p.Counters.Fault.Add(1)
+	}
+	p.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	if was == open {
+		defer p.Ungate()
+	}
+	back, err := t.takeBack()
+	p.Counters.Fault.Add(uint64(len(back)))
+	return err
 }

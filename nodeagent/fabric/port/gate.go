@@ -29,13 +29,23 @@ const (
 func (p *Port) Gate() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if p.phase == open {
+		p.medium.divert()
+	}
+	return p.stopWriting()
+}
+
+// stopWriting closes the gate for the frames that come to the port.
+//
+// Preconditions: mu is held.
+func (p *Port) stopWriting() error {
 	if p.phase == detached {
 		return fmt.Errorf("gate nic %s: %w", p.cfg.Key, frame.ErrClosed)
 	}
 	p.phase = gated
 	// A deadline in the past interrupts a writer that waits for the guest. Its frame stays
 	// at the front of the queue.
-	if err := p.wire.setSendDeadline(time.Unix(1, 0)); err != nil {
+	if err := p.medium.setSendDeadline(time.Unix(1, 0)); err != nil {
 		return fmt.Errorf("gate nic %s: %w", p.cfg.Key, err)
 	}
 	for p.writing {
@@ -57,6 +67,7 @@ func (p *Port) Ungate() {
 		p.phase = open
 	}
 	p.endStopping()
+	p.medium.review()
 	p.stalled = false // give the guest its full StallTime for the queued frames
 	p.settled.Broadcast()
 	p.room.Raise()
@@ -77,7 +88,7 @@ func (p *Port) Drain(ctx context.Context) error {
 	if err := p.CheckGated(); err != nil {
 		return fmt.Errorf("drain nic %s: %w", p.cfg.Key, err)
 	}
-	if err := p.drain(ctx); err != nil {
+	if err := p.medium.drain(ctx); err != nil {
 		return fmt.Errorf("drain nic %s: %w", p.cfg.Key, err)
 	}
 	return nil
@@ -94,7 +105,7 @@ func (p *Port) drain(ctx context.Context) error {
 	})
 	if err == nil {
 		err = wait.Backoff(ctx, minPoll, maxPoll, func() (bool, error) {
-			n, err := p.wire.unreadByGuest()
+			n, err := p.medium.unreadByGuest()
 			return n == 0, err
 		})
 	}
@@ -127,11 +138,7 @@ func (p *Port) reclaim() (int, error) {
 	if err := p.beginReclaim(); err != nil {
 		return 0, err
 	}
-	var back []frame.Frame
-	unread, err := p.awaitStandstill()
-	if err == nil && unread > 0 {
-		back, err = p.takeBack()
-	}
+	back, err := p.medium.takeBack()
 	return len(back), errors.Join(err, p.putBack(back))
 }
 
@@ -207,7 +214,7 @@ func (p *Port) putBack(back []frame.Frame) error {
 func (p *Port) awaitStandstill() (unread int, err error) {
 	last, since := -1, time.Now()
 	err = wait.Backoff(context.Background(), minPoll, maxPoll, func() (done bool, err error) {
-		unread, err = p.wire.unreadByGuest()
+		unread, err = p.medium.unreadByGuest()
 		if err != nil || unread == 0 {
 			return true, err
 		}

@@ -2,13 +2,10 @@ package port
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"time"
 
 	"fermata/nodeagent/fabric/frame"
 	"fermata/nodeagent/fabric/impair"
-	"fermata/vmm/descriptor"
 )
 
 // State is a port's part of fabric.State.
@@ -16,6 +13,7 @@ type State struct {
 	Key                 Key
 	MAC                 frame.MAC
 	FabricEnd, GuestEnd int    // descriptors
+	Taps                []int  // those of the hold tap, the side tap and the guest's queues, in their place
 	Epoch               uint64 // the guest's colour
 	Newest              uint64 // highest epoch of a frame sent to the guest
 	Queue               []frame.Frame
@@ -25,7 +23,7 @@ type State struct {
 
 // StopReading leaves all further frames of the guest in its socket. It does not wait for the frames
 // that the reader is switching; AwaitReader does.
-func (p *Port) StopReading() error { return p.wire.arrivals.file.SetReadDeadline(time.Unix(1, 0)) }
+func (p *Port) StopReading() error { return p.medium.stopReading() }
 
 // AwaitReader waits until the reader has switched its last frame.
 func (p *Port) AwaitReader() { <-p.readerEnded }
@@ -35,12 +33,13 @@ func (p *Port) AwaitReader() { <-p.readerEnded }
 // Preconditions: no cut is open, the reader has ended, and nobody sends frames to the port.
 func (p *Port) Freeze() (State, error) {
 	wasGated := p.Stats().Gated
-	if err := p.Gate(); err != nil {
+	p.mu.Lock()
+	err := p.stopWriting() // frames that bypass the port go on
+	p.mu.Unlock()
+	if err != nil {
 		return State{}, err
 	}
-	near, nearErr := descriptor.Inheritable(p.wire.fabricEnd)
-	far, farErr := descriptor.Inheritable(p.wire.guestEnd)
-	s := State{Key: p.cfg.Key, MAC: p.cfg.MAC, FabricEnd: near, GuestEnd: far, Epoch: p.epoch.Load(), Stats: p.Stats()}
+	s := State{Key: p.cfg.Key, MAC: p.cfg.MAC, Epoch: p.epoch.Load(), Stats: p.Stats()}
 	s.Stats.Gated = wasGated
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -49,7 +48,8 @@ func (p *Port) Freeze() (State, error) {
 		s.Queue = append(s.Queue, p.queue.At(i).share())
 	}
 	p.clearLine() // or its frames would move on, and be counted by further rules
-	return s, errors.Join(nearErr, farErr)
+	err = p.medium.handOver(&s)
+	return s, err
 }
 
 // Resume continues where the port of an earlier process was frozen.

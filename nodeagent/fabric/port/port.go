@@ -18,6 +18,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"fermata/internal/kernelnet"
 	"fermata/nodeagent/fabric/frame"
 	"fermata/nodeagent/fabric/impair"
 	"fermata/nodeagent/fabric/internal/buffer"
@@ -41,6 +42,10 @@ type Config struct {
 	// FabricEnd and GuestEnd come from NewPair. The port owns both from Start on.
 	FabricEnd *os.File
 	GuestEnd  *os.File
+	// Card replaces them on a network with the transport kernel. Bypassed then gets the guest's frames that the kernel
+	// has copied for a trace. It must neither block nor keep their bytes.
+	Card     *kernelnet.Card
+	Bypassed func(from *Port, epoch uint64, data []byte)
 
 	Gated bool   // start with the gate closed
 	Epoch uint64 // the guest's initial colour
@@ -99,8 +104,9 @@ const (
 // Concurrency: safe for use by several goroutines. Only one at a time may call the steps of
 // a cut (Gate, Drain, Reclaim, Ungate).
 type Port struct {
-	cfg  Config // immutable
-	wire *wire  // immutable
+	cfg    Config // immutable
+	medium medium // immutable
+	wire   *wire  // immutable; only if medium is sockets
 
 	done     chan struct{}  // closed when Detach begins
 	workers  sync.WaitGroup // reader and writer
@@ -147,15 +153,20 @@ type Port struct {
 
 // New makes a port that does not switch frames yet. The caller must call Start or Discard.
 func New(cfg Config) (*Port, error) {
-	w, err := newWire(cfg.FabricEnd, cfg.GuestEnd)
-	if err != nil {
-		return nil, err
-	}
 	p := &Port{
-		cfg: cfg, wire: w, done: make(chan struct{}), readerEnded: make(chan struct{}),
+		cfg: cfg, done: make(chan struct{}), readerEnded: make(chan struct{}),
 		queue: frame.NewQueue[entry](cfg.Memory), early: early{frames: frame.NewQueue[entry](cfg.Memory)},
 		held: map[heldFlow]int{},
 		line: impair.NewLine(cmp.Or(cfg.Faults, new(impair.Table)), cfg.Memory, cfg.Guest, cfg.Network),
+	}
+	if cfg.Card != nil {
+		p.medium = &taps{port: p, card: cfg.Card, colour: cfg.Epoch}
+	} else {
+		w, err := newWire(cfg.FabricEnd, cfg.GuestEnd)
+		if err != nil {
+			return nil, err
+		}
+		p.wire, p.medium = w, sockets{w, p}
 	}
 	if cfg.Gated {
 		p.phase = gated
@@ -173,7 +184,7 @@ func (p *Port) Start() {
 }
 
 // Discard undoes New. Both ends of the wire stay open.
-func (p *Port) Discard() error { return p.wire.unwatch() }
+func (p *Port) Discard() error { return p.medium.unwatch() }
 
 // Key returns the key of the NIC.
 func (p *Port) Key() Key { return p.cfg.Key }
@@ -206,7 +217,7 @@ func (p *Port) Detach() error {
 		p.room.Raise()
 		p.settled.Broadcast()
 		p.mu.Unlock()
-		p.closeErr = p.wire.close()
+		p.closeErr = p.medium.close()
 		p.workers.Wait()
 		p.cfg.Detached(p) // last, because the network learns addresses from the reader's frames
 	})
@@ -224,6 +235,10 @@ func (p *Port) read() {
 			return
 		}
 	}
+	p.medium.read()
+}
+
+func (p *Port) readSocket() {
 	in, buffers := newInBatch()
 	receive := p.wire.receiver(&in, p.busy.Store)
 	frames := make([]frame.Frame, 0, batchSize)

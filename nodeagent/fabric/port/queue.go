@@ -117,6 +117,10 @@ func (p *Port) accept(fr frame.Frame) {
 		p.Counters.Closed.Add(1)
 		return
 	}
+	if !p.line.Idle() && p.line.Deaf(Now()) {
+		p.Counters.Fault.Add(1)
+		return
+	}
 	if fr.Epoch == frame.Colourless {
 		fr.Epoch = p.epoch.Load()
 	}
@@ -220,7 +224,7 @@ func (p *Port) takesAtOnce(run []frame.Frame) bool {
 func (p *Port) sendAtOnce(run []frame.Frame) {
 	p.writing = true
 	p.mu.Unlock()
-	n := p.wire.trySendAll(run)
+	n := p.medium.trySendAll(run)
 	p.mu.Lock()
 	p.writing = false
 	for _, fr := range run[:n] {

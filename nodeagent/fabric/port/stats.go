@@ -15,10 +15,12 @@ type Stats struct {
 	Reclaimed uint64 // taken back from a stopped guest
 	Injected  uint64 // injected at a restart
 	Spoofed   uint64 // came from the guest with the source address of another NIC; delivered, not learnt
+	Reordered uint64 // may have been overtaken when frames began to bypass the port again
 
 	Waiting      uint64 // frames queued now, or kept by an injected fault
 	WaitingBytes uint64 // memory of the queued frames
 	Gated        bool
+	Bypassed     bool // the kernel delivers the frames of other NICs itself
 	Stalled      bool // the guest does not take frames
 	// EarlyFor is how long frames sent after the open cut have waited for the guest to
 	// pass it; 0 if there are none.
@@ -40,26 +42,28 @@ type Drops struct {
 
 	Fault         uint64 // to the guest, by an injected fault that drops frames
 	FaultOverflow uint64 // to the guest, by an injected fault that already kept too many frames
+
+	Tap uint64 // to or from a guest with the transport kernel, for lack of room
 }
 
 // Total returns the sum over all reasons.
 func (d Drops) Total() uint64 {
-	return d.Runt + d.Giant + d.Stalled + d.Socket + d.Closed + d.Overtaken + d.Fault + d.FaultOverflow
+	return d.Runt + d.Giant + d.Stalled + d.Socket + d.Closed + d.Overtaken + d.Fault + d.FaultOverflow + d.Tap
 }
 
 // ByReason returns the counters by the name of the reason.
 func (d Drops) ByReason() map[string]uint64 {
 	return map[string]uint64{
 		"runt": d.Runt, "giant": d.Giant, "stalled": d.Stalled, "socket": d.Socket, "closed": d.Closed, "overtaken": d.Overtaken,
-		"fault": d.Fault, "fault-overflow": d.FaultOverflow,
+		"fault": d.Fault, "fault-overflow": d.FaultOverflow, "tap": d.Tap,
 	}
 }
 
 // Counters are the counters behind Stats.
 type Counters struct {
-	Received, Sent, Held, Recorded, Early, Reclaimed, Injected, Spoofed atomic.Uint64
+	Received, Sent, Held, Recorded, Early, Reclaimed, Injected, Spoofed, Reordered atomic.Uint64
 
-	Runt, Giant, Stalled, Socket, Closed, Overtaken, Fault, FaultOverflow atomic.Uint64
+	Runt, Giant, Stalled, Socket, Closed, Overtaken, Fault, FaultOverflow, Tap atomic.Uint64
 }
 
 // set is the inverse of Port.Stats.
@@ -72,6 +76,8 @@ func (c *Counters) set(s Stats) {
 	c.Reclaimed.Store(s.Reclaimed)
 	c.Injected.Store(s.Injected)
 	c.Spoofed.Store(s.Spoofed)
+	c.Reordered.Store(s.Reordered)
+	c.Tap.Store(s.Dropped.Tap)
 	c.Runt.Store(s.Dropped.Runt)
 	c.Giant.Store(s.Dropped.Giant)
 	c.Stalled.Store(s.Dropped.Stalled)
@@ -94,7 +100,9 @@ func (p *Port) Stats() Stats {
 		Reclaimed: c.Reclaimed.Load(),
 		Injected:  c.Injected.Load(),
 		Spoofed:   c.Spoofed.Load(),
+		Reordered: c.Reordered.Load(),
 		Dropped: Drops{
+			Tap:     c.Tap.Load(),
 			Runt:    c.Runt.Load(),
 			Giant:   c.Giant.Load(),
 			Stalled: c.Stalled.Load(),
@@ -109,6 +117,7 @@ func (p *Port) Stats() Stats {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.medium.count(&s)
 	s.Waiting = uint64(p.queue.Len() + p.early.frames.Len() + p.line.Len())
 	s.WaitingBytes = uint64(p.waiting() + p.line.Bytes())
 	s.Gated, s.Stalled = p.phase == gated, p.stalled

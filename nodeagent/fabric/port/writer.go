@@ -40,7 +40,7 @@ func (p *Port) write() {
 
 		n, result, unread := 0, outcomeSent, 0
 		if !wasStalled {
-			n = p.wire.trySendAll(run)
+			n = p.medium.trySendAll(run)
 		}
 		if n == 0 {
 			if result, unread = p.deliver(run[0].Data, wasStalled, mark); result != outcomeKept {
@@ -161,21 +161,21 @@ func (p *Port) crowded() bool {
 // queue. A guest that was already stalled must first take half of the bytes that it had left unread.
 // Otherwise a guest that takes frames very slowly could hold up others for up to StallTime per frame.
 func (p *Port) deliver(data []byte, stalled bool, mark int) (result outcome, unread int) {
-	before, err := p.wire.unreadByGuest()
+	before, err := p.medium.unreadByGuest()
 	if err == nil && stalled && before > mark/2 {
 		return outcomeStalled, before
 	}
 	if !p.armSend() {
 		return outcomeKept, 0
 	}
-	err = p.wire.send(data)
+	err = p.medium.send(data)
 	switch {
 	case err == nil:
 		return outcomeSent, 0
 	case p.interrupted():
 		return outcomeKept, 0
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		after, err := p.wire.unreadByGuest()
+		after, err := p.medium.unreadByGuest()
 		if err != nil || after < before || !p.crowded() {
 			return outcomeKept, 0
 		}
@@ -192,7 +192,7 @@ func (p *Port) deliver(data []byte, stalled bool, mark int) (result outcome, unr
 func (p *Port) armSend() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.phase == open && p.wire.setSendDeadline(time.Now().Add(p.cfg.Limits.StallTime)) == nil
+	return p.phase == open && p.medium.setSendDeadline(time.Now().Add(p.cfg.Limits.StallTime)) == nil
 }
 
 // interrupted reports whether the gate has closed or the port was detached, so that the frame
