@@ -135,7 +135,7 @@ func (a *Agent) assemble(p parts) {
 		Memory: memory, Journal: p.journal, Log: a.log, Tell: a.tell, CPUVendor: probe.Vendor(),
 	})
 	a.wire = &wire.Wire{
-		Config: wire.Config{Host: a.host, Bridges: a.cfg.Bridges, ConsoleBytes: a.cfg.ConsoleBytes},
+		Config: wire.Config{Host: a.host, Bridges: a.cfg.Bridges, Kernel: a.cfg.KernelNetwork, ConsoleBytes: a.cfg.ConsoleBytes},
 		Plane:  p.plane, Process: p.process, Fencer: fencer.New(a.log),
 	}
 	a.wire.Gateways = wire.Gateways{Site: a.cfg.Gateway, UID: p.jail.UID, GID: p.jail.GID, Jobs: a.cfg.Jobs}

@@ -21,6 +21,7 @@ import (
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/lifecycle"
 	"fermata/nodeagent/tier"
+	"fermata/nodeagent/wire"
 	"fermata/protocol/address"
 	"fermata/protocol/identity"
 	"fermata/vmm/qemu"
@@ -75,6 +76,8 @@ type Config struct {
 	// clusters may be connected to. If empty, clusters have no way out of this node.
 	Bridges map[string]string
 	Gateway gateway.Site // what the gateways of clusters may do. Default: no NAT
+
+	KernelNetwork KernelNetwork // Default: the node does not offer the transport kernel
 
 	Jobs       admission.Dir // where the hooks of a batch system admit jobs. Default: admission.DefaultDir
 	JobBridges []string      // names of the Bridges that jobs may use
@@ -272,3 +275,6 @@ func exampleAddress(node, listen string) string {
 	_, port, _ := net.SplitHostPort(listen) // checked before
 	return net.JoinHostPort(node, port)
 }
+
+// KernelNetwork enables the transport kernel on a node.
+type KernelNetwork = wire.KernelNetwork

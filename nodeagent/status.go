@@ -34,7 +34,7 @@ func (a *Agent) Status(ctx context.Context) (*api.NodeInfo, error) {
 		Bridges: slices.Sorted(maps.Keys(a.cfg.Bridges)), QemuSupport: support(a.keeper.QEMU, a.processors),
 		RepositoryProblem: a.storage.Problem(), Features: api.Features(), Isolated: a.wire.Fencer.Isolated(),
 		Jobs: a.roster.Attempts(a.cfg.Jobs), JobMemoryBytes: a.cfg.Jobs.MemoryLimits(), Tier: a.tier.Status(),
-		JobCpus: a.cfg.Jobs.DeclaredCPUs(),
+		JobCpus: a.cfg.Jobs.DeclaredCPUs(), KernelNetwork: a.wire.KernelOffer(),
 	}
 	if !a.keeper.QEMU.CanXenSave() { // a migration leaves the disks unreadable until the guest runs again
 		info.Features = slices.DeleteFunc(info.Features, func(f string) bool { return f == api.FeatureFinal })
@@ -171,7 +171,7 @@ func (a *Agent) askMachine(ctx context.Context, c *guest.Cluster, g *guest.Guest
 func cardStatus(rec journal.Cluster, g *guest.Guest, ports []fabric.PortStatus) []*api.NICStatus {
 	var all []*api.NICStatus
 	for _, n := range g.NICs {
-		card := &api.NICStatus{Name: n.Name, Network: n.Network, Mac: n.Mac, Address: wire.CardAddress(rec, n)}
+		card := &api.NICStatus{Name: n.Name, Network: n.Network, Mac: n.Mac, Address: wire.CardAddress(rec, n), Kernel: n.Kernel}
 		all = append(all, card)
 		for _, st := range ports {
 			if st.PortKey != (fabric.PortKey{Guest: g.Spec.Name, NIC: n.Name}) {
@@ -179,7 +179,7 @@ func cardStatus(rec journal.Cluster, g *guest.Guest, ports []fabric.PortStatus) 
 			}
 			card.FramesReceived, card.FramesSent, card.FramesDropped, card.FramesHeld = st.Received, st.Sent, st.Dropped.Total(), st.Waiting
 			card.FramesRecorded, card.FramesInjected, card.Drops = st.Recorded, st.Injected, st.Dropped.ByReason()
-			card.FramesSpoofed = st.Spoofed
+			card.FramesSpoofed, card.FramesReordered = st.Spoofed, st.Reordered
 		}
 	}
 	return all

@@ -78,6 +78,8 @@ type Machine interface {
 	LeaveServer(ctx context.Context, server string) (done bool, err error)
 	// TAPName returns the name of the TAP device of a NIC that is on a bridge.
 	TAPName(nic string) (string, error)
+	// TAPFiles returns copies of the queues of a NIC's TAP device.
+	TAPFiles(nic string) ([]*os.File, error)
 	// WatchdogConnection returns a connection to the machine for the watchdog, or nil if the
 	// watchdog can open its own.
 	WatchdogConnection(ctx context.Context) (*os.File, error)

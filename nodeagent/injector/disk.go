@@ -20,7 +20,7 @@ var diskKinds = map[string]guestKind{
 	injection.DiskError: {plan: planDisks, begin: beginDisks, count: countDisks, end: repairDisks},
 	injection.DiskStall: {plan: planDisks, begin: beginDisks, count: countDisks, end: repairDisks},
 	injection.DiskSlow:  {plan: planDisks, begin: beginDisks, count: countDisks, end: repairDisks},
-	injection.PowerCut:  {plan: planPowerCut, begin: beginDisks, later: cutPower, end: repairDisks},
+	injection.PowerCut:  {plan: planPowerCut, begin: beginDisks, later: cutPower, end: restorePower},
 
 	injection.DiskWatch:  {plan: planDiskFaults, begin: beginWatch, end: repairDisks},
 	injection.LoseWrites: {plan: planLoss, begin: beginLoss},

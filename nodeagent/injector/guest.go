@@ -18,7 +18,7 @@ import (
 
 // guestKinds are the kinds of faults that need only the guest's processors and memory.
 var guestKinds = map[string]guestKind{
-	injection.Kill:   {plan: planKill, begin: beginKill},
+	injection.Kill:   {plan: planKill, begin: beginKill, end: endDeafness},
 	injection.Pause:  {plan: planPause, begin: cushioned(beginPause), end: endCushion},
 	injection.Freeze: {plan: planFreeze, begin: cushioned(beginFreeze), count: countFreeze, end: endFreeze},
 	injection.Slow:   {plan: planSlow, begin: cushioned(beginSlow), end: endCushion},
@@ -114,6 +114,9 @@ func (s *strike) down(ctx context.Context, whileDown func(context.Context) error
 		return err
 	}
 	// Before the stop, which makes QEMU discard the frame that it holds and read on.
+	if err := s.deafenTaps(); err != nil {
+		return err
+	}
 	for _, call := range deafen {
 		if err := m.Command(ctx, call.Name, call.Arguments); err != nil {
 			return err

@@ -149,3 +149,10 @@ func beginLoss(ctx context.Context, s *strike) error {
 	}
 	return nil
 }
+
+func restorePower(ctx context.Context, s *strike) error {
+	if err := repairDisks(ctx, s); err != nil {
+		return err
+	}
+	return endDeafness(ctx, s)
+}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
 )
 
@@ -46,4 +47,20 @@ func endCushion(ctx context.Context, s *strike) error {
 		s.entry.log.Warn("cannot end a fault in the data plane", "guest", s.Name, "error", err)
 	}
 	return nil
+}
+
+// deafenTaps does for cards with the transport kernel what qemu.Config.Deafness does for the others.
+func (s *strike) deafenTaps() error {
+	if len(wire.KernelCards(s.Guest.Spec)) == 0 {
+		return nil
+	}
+	l := s.entry.ledger
+	return l.in.Wire.Deafen(l.cluster.Name, l.epoch, s.cushionID(), s.Name, s.entry.left())
+}
+
+func endDeafness(ctx context.Context, s *strike) error {
+	if len(wire.KernelCards(s.Guest.Spec)) == 0 {
+		return nil
+	}
+	return endCushion(ctx, s)
 }

@@ -14,6 +14,7 @@ import (
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/storage"
+	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/vmm"
@@ -147,7 +148,7 @@ func (k *Keeper) noRoom(cluster string, spec *api.GuestSpec, left uint64) error 
 }
 
 func (k *Keeper) checkNetworks(req *api.CreateGuestsRequest) error {
-	errs := []error{k.Wire.CheckGateways(req)}
+	errs := []error{k.Wire.CheckGateways(req), k.Wire.CheckKernelNetworks(req)}
 	for _, bridge := range bridgesOf(req) {
 		_, err := k.Wire.Bridge(bridge)
 		errs = append(errs, err)
@@ -293,7 +294,7 @@ func (c *guestCheck) machine(ctx context.Context) error {
 	}
 	var cards []qemu.NIC
 	for _, n := range c.spec.Nics {
-		cards = append(cards, qemu.NIC{Name: n.Name, MAC: n.Mac, MTU: int(n.Mtu), TAP: n.Bridge != ""})
+		cards = append(cards, wire.CardOf(n))
 	}
 	cfg := k.machineConfig(g, disks, cards, k.Host.MemoryPath(c.cluster, c.spec.Name))
 	if c.image == nil {

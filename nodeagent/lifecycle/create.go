@@ -121,6 +121,11 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	if err := k.beginIncarnation(ctx, c, req); err != nil {
 		return err
 	}
+	built, err := k.Wire.BuildKernelNetworks(ctx, c, req)
+	defer built()
+	if err != nil {
+		return err
+	}
 	g, gctx := crew.New(ctx)
 	for _, b := range builders {
 		b.reader, b.packs, b.loading, b.secret = source.Reader, req.Packs, loading, req.LoginSecret

@@ -134,6 +134,7 @@ func (k *Keeper) letRun(ctx context.Context, c *guest.Cluster) error {
 				if g.Held() { // by a fault of an earlier agent
 					return nil
 				}
+				k.Wire.Refill(ctx, g)
 				return k.Host.Continue(ctx, g)
 			}
 			if errs[i] = k.Lazy.UnlessDamaged(ctx, g, resume); errs[i] != nil {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 
+	"fermata/internal/kernelnet"
 	"fermata/nodeagent/guest"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -65,6 +66,12 @@ func checkGuest(spec *api.GuestSpec) error {
 		errs = append(errs, guest.CheckName("card", n.GetName()), guest.CheckName("network", n.GetNetwork()))
 		if n.GetBridge() != "" {
 			errs = append(errs, guest.CheckName("bridge", n.GetBridge()))
+		}
+		if n.GetKernel() && n.GetBridge() != "" {
+			invalid("card %s: it is on a bridge, and has the transport kernel", n.GetName())
+		}
+		if n.GetQueues() > kernelnet.MaxQueues {
+			invalid("card %s: %d queues, limit %d", n.GetName(), n.GetQueues(), kernelnet.MaxQueues)
 		}
 		if mac, err := net.ParseMAC(n.GetMac()); err != nil || len(mac) != 6 {
 			invalid("card %s: %q is not a MAC address", n.GetName(), n.GetMac())

@@ -3,15 +3,23 @@ package member
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"fermata/nodeagent/fabric"
+	"fermata/nodeagent/guest"
 	"fermata/nodeagent/wire"
+	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
+	"fermata/protocol/fault"
+	"fermata/protocol/round"
 )
 
 // beginCut starts the cut in the data plane. When the markers of all other members have arrived, it
 // calls marker for each member. It calls broken if they cannot arrive any more.
 func (s *session) beginCut(others []string, marker func(node string), broken func(error)) error {
+	if s.hasKernelCards() && s.options.Cut != round.CutBarrier {
+		return fault.New(fault.Invalid, "a network with the transport kernel needs a barrier cut")
+	}
 	if err := s.setFinishedAside(); err != nil {
 		return err
 	}
@@ -68,6 +76,11 @@ func (s savedSession) recordChannels(ctx context.Context) (next recordedSession,
 	if err := failpoint.Inject(ctx, failpoint.AgentAfterCloseChannels); err != nil {
 		return next, err
 	}
+	if s.hasKernelCards() {
+		if s.framesMissing, err = s.node.Wire.Plane.AwaitFlush(ctx, s.cluster.Name, s.epoch); err != nil {
+			return next, wire.Fault(err)
+		}
+	}
 	for _, g := range s.guests {
 		if g.phase != stopped {
 			continue
@@ -95,4 +108,18 @@ func (s savedSession) recordChannels(ctx context.Context) (next recordedSession,
 		}
 	}
 	return recordedSession(s), failpoint.Inject(ctx, failpoint.AgentAfterRecordChannels)
+}
+
+// hasKernelCards also counts guests that have powered off, because the data plane may still have their networks.
+func (s *session) hasKernelCards() bool {
+	return slices.ContainsFunc(s.cluster.All(), func(g *guest.Guest) bool { return len(wire.KernelCards(g.Spec)) > 0 })
+}
+
+// countLostFrames reports the frames that were lost outside the switch.
+func (s *session) countLostFrames(image *api.NodeImage) {
+	image.FramesMissing = s.framesMissing
+	dropped := s.node.Wire.DroppedByTaps(s.cluster)
+	for _, g := range s.guests {
+		g.report.BypassDropped = max(dropped[g.Spec.Name], g.dropped) - g.dropped
+	}
 }

@@ -13,7 +13,6 @@ import (
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/internal/crew"
 	"fermata/nodeagent/storage"
-	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
@@ -86,6 +85,7 @@ func (s resumedSession) persist(ctx context.Context, progress func(done, total u
 		}
 	}
 	s.countMemoryOnDisk()
+	s.countLostFrames(image)
 	image.Packs, image.Witnesses = result.Packs, s.node.Storage.Vouch(result.Witnesses)
 	image.StoredBytes = result.StoredBytes
 	image.NewUniqueBytes = result.NewUniqueBytes
@@ -126,7 +126,6 @@ func (s resumedSession) persistGuest(ctx context.Context, g *guestCut, meter *st
 	if err != nil {
 		return nil, fmt.Errorf("read the machine's fingerprint: %w", guest.MachineFault(err))
 	}
-	g.report.BypassDropped = wire.DroppedOnBridges(g.Guest) - g.dropped
 	gi := &api.GuestImage{Guest: g.Spec.Name, ExcludedMemory: guest.Ranges(g.registered), Storage: guest.StorageUses(fingerprint)}
 	if gi.Files, err = s.basesOf(ctx, g); err != nil {
 		return nil, err

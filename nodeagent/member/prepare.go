@@ -9,7 +9,6 @@ import (
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/sentry"
-	"fermata/nodeagent/wire"
 	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
@@ -55,6 +54,7 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	}
 	w.session = s
 	s.haste, s.thaw = sentry.Hurry(r.cluster.Dirs()...), sentry.Thaw(r.cluster.Dirs()...)
+	dropped := r.node.Wire.DroppedByTaps(r.cluster)
 	for _, g := range r.cluster.Guests() {
 		if err := r.node.Host.RefuseStopped(ctx, r.cluster, g); err != nil {
 			return next, err
@@ -62,7 +62,7 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		if err := g.Machine.ReadySave(ctx); err != nil {
 			return next, fmt.Errorf("guest %s: %w", g.Spec.Name, guest.MachineFault(err))
 		}
-		s.guests = append(s.guests, &guestCut{Guest: g, dropped: wire.DroppedOnBridges(g), report: &api.GuestReport{Name: g.Spec.Name, Node: r.node.Host.Node}})
+		s.guests = append(s.guests, &guestCut{Guest: g, dropped: dropped[g.Spec.Name], report: &api.GuestReport{Name: g.Spec.Name, Node: r.node.Host.Node}})
 	}
 	if err := s.refuseStay(); err != nil {
 		return next, err

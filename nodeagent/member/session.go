@@ -54,6 +54,8 @@ type session struct {
 
 	referred []basefile.Known // base images to which the round may refer
 	disks    *overlap.Sample  // see worker
+
+	framesMissing uint64 // see api.NodeImage
 }
 
 // guestCut is the state of one guest in the session.

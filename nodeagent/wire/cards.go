@@ -26,12 +26,25 @@ func (w *Wire) MakeCards(g *guest.Guest) ([]qemu.NIC, error) { return w.MakeCard
 func (w *Wire) MakeCardsFor(g *guest.Guest, machine qemu.Config) ([]qemu.NIC, error) {
 	var cards []qemu.NIC
 	for _, spec := range g.Spec.Nics {
+		card := CardOf(spec)
+		if spec.Kernel {
+			tap, err := w.makeTap(g, spec)
+			if len(tap) > 0 {
+				card.File, card.Further = tap[0], &qemu.FurtherQueues{TAP: tap[1:]}
+			}
+			if cards = append(cards, card); err != nil {
+				return cards, err
+			}
+			g.NICs = append(g.NICs, spec)
+			continue
+		}
 		if spec.Bridge != "" {
 			tap, err := w.openTAP(w.Host.Cluster(g.Cluster).Record(), spec.Bridge, spec.Mtu, machine.Offloads())
 			if err != nil {
 				return cards, fmt.Errorf("card %s: %w", spec.Name, err)
 			}
-			cards = append(cards, qemu.NIC{Name: spec.Name, MAC: spec.Mac, MTU: int(spec.Mtu), TAP: true, File: tap})
+			card.File = tap
+			cards = append(cards, card)
 			continue
 		}
 		near, far, err := port.NewPair()
@@ -40,7 +53,6 @@ func (w *Wire) MakeCardsFor(g *guest.Guest, machine qemu.Config) ([]qemu.NIC, er
 		}
 		// QEMU inherits both ends, so the pair outlives this agent. The data plane takes
 		// ownership of the files, and QEMU gets copies.
-		card := qemu.NIC{Name: spec.Name, MAC: spec.Mac, MTU: int(spec.Mtu)}
 		if card.File, err = descriptor.CopyFile(far); err == nil {
 			card.Keep, err = descriptor.CopyFile(near)
 		}
@@ -56,11 +68,24 @@ func (w *Wire) MakeCardsFor(g *guest.Guest, machine qemu.Config) ([]qemu.NIC, er
 	return cards, nil
 }
 
+// CardOf describes a card for its machine, without files.
+func CardOf(spec *api.NICSpec) qemu.NIC {
+	card := qemu.NIC{Name: spec.Name, MAC: spec.Mac, MTU: int(spec.Mtu), TAP: spec.Bridge != "" || spec.Kernel}
+	if spec.Kernel {
+		card.Queues = max(int(spec.Queues), 1)
+	}
+	return card
+}
+
 // CloseCards closes the agent's files of the cards. A started QEMU has inherited its own.
 func CloseCards(cards []qemu.NIC) error {
 	var errs []error
 	for _, c := range cards {
-		for _, f := range []*os.File{c.File, c.Keep} {
+		files := []*os.File{c.File, c.Keep}
+		if c.Further != nil {
+			files = append(files, c.Further.TAP...)
+		}
+		for _, f := range files {
 			if f != nil {
 				errs = append(errs, f.Close())
 			}
@@ -71,14 +96,19 @@ func CloseCards(cards []qemu.NIC) error {
 
 // JoinCard joins one card to its network, gated. It takes ownership of both files, even if it fails.
 func (w *Wire) JoinCard(g *guest.Guest, spec *api.NICSpec, near, far *os.File) error {
-	mac, err := net.ParseMAC(spec.Mac)
-	if err != nil {
-		return errors.Join(fault.Wrap(fault.Invalid, err, "card %s", spec.Name), near.Close(), far.Close())
+	return w.join(g, spec, fabric.PortConfig{FabricEnd: near, GuestEnd: far}, near, far)
+}
+
+// join completes a configuration that has these files.
+func (w *Wire) join(g *guest.Guest, spec *api.NICSpec, cfg fabric.PortConfig, files ...*os.File) (err error) {
+	if cfg.MAC, err = net.ParseMAC(spec.Mac); err != nil {
+		for _, f := range files {
+			err = errors.Join(err, f.Close())
+		}
+		return fault.Wrap(fault.Invalid, err, "card %s", spec.Name)
 	}
-	err = w.Plane.Join(fabric.PortConfig{
-		Cluster: g.Cluster, Network: spec.Network, Guest: g.Spec.Name, NIC: spec.Name,
-		MAC: mac, FabricEnd: near, GuestEnd: far, Gated: true,
-	})
+	cfg.Cluster, cfg.Network, cfg.Guest, cfg.NIC, cfg.Gated = g.Cluster, spec.Network, g.Spec.Name, spec.Name, true
+	err = w.Plane.Join(cfg)
 	if errors.Is(err, fabric.ErrExists) {
 		return fault.Wrap(fault.Invalid, err, "")
 	}

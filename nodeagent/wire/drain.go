@@ -17,6 +17,12 @@ import (
 // Preconditions: the guest has left the data plane, and is paused if sent is set.
 func DropFrames(g *guest.Guest, sent bool) error {
 	for _, n := range FabricCards(g.Spec) {
+		if n.Kernel {
+			if err := unplug(g, n); err != nil {
+				return fmt.Errorf("discard the frames of card %s: %w", n.Name, err)
+			}
+			continue
+		}
 		near, far, err := g.Machine.NICFiles(n.Name)
 		if err != nil {
 			return err
@@ -35,6 +41,9 @@ func DropFrames(g *guest.Guest, sent bool) error {
 // for a cut that has failed, perhaps because the data plane hangs: QEMU serves no monitor while it waits.
 func FreeWrites(g *guest.Guest) (err error) {
 	for _, n := range FabricCards(g.Spec) {
+		if n.Kernel { // a tap never makes QEMU wait
+			continue
+		}
 		near, far, failed := g.Machine.NICFiles(n.Name)
 		if failed == nil {
 			failed = descriptor.With(far, func(fd int) error { return unix.SetNonblock(fd, true) })

@@ -52,6 +52,12 @@ func (w *Wire) Cushion(cluster string, epoch uint64, id, guest string, lasts tim
 	return Fault(w.Plane.BeginFault(cluster, epoch, rule, false))
 }
 
+// Deafen is like Cushion, but drops all frames for the guest.
+func (w *Wire) Deafen(cluster string, epoch uint64, id, guest string, lasts time.Duration) error {
+	rule := impair.Rule{ID: id, Action: impair.Hold, For: lasts, Cushion: guest, Deaf: true}
+	return Fault(w.Plane.BeginFault(cluster, epoch, rule, false))
+}
+
 // ReadFault returns the state of a fault on the wire, or nil if the data plane does not have it. With end, it undoes
 // the fault, and the data plane forgets it.
 func (w *Wire) ReadFault(cluster, id string, end bool) (*api.FaultState, error) {

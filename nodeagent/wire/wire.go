@@ -29,6 +29,7 @@ type Config struct {
 	Bridges      map[string]string // Linux bridges that clusters may use, by their names in specifications
 	ConsoleBytes int64             // disk space for each output file of a guest while no agent runs
 	Gateways     Gateways
+	Kernel       KernelNetwork
 }
 
 // Wire manages the network connections of a node's guests.
@@ -41,6 +42,9 @@ type Wire struct {
 	Fencer  *fencer.Fencer    // immutable; the agent's own
 
 	gateways sync.Mutex // held while gateways are started or forgotten; taken before the locks of Host
+
+	offer  offer
+	spaces spaces
 
 	refusals atomic.Pointer[refusalCounts] // only KeepGateways replaces them
 
@@ -304,14 +308,24 @@ func (w *Wire) RejoinGuest(c *guest.Cluster, g *guest.Guest, known Known) (injec
 
 // rejoinCard joins a card to the data plane with copies of the sockets that QEMU has.
 func (w *Wire) rejoinCard(g *guest.Guest, n *api.NICSpec) error {
-	near, far, err := g.Machine.NICFiles(n.Name)
-	if err != nil {
+	unavailable := func(err error) error {
 		select {
 		case <-g.Machine.Exited():
 			err = errors.Join(vmm.ErrGone, err)
 		default:
 		}
 		return fmt.Errorf("get the sockets of card %s from QEMU: %w", n.Name, err)
+	}
+	if n.Kernel {
+		tap, err := tapOf(g, n)
+		if err != nil {
+			return unavailable(err)
+		}
+		return w.joinTap(g, n, tap)
+	}
+	near, far, err := g.Machine.NICFiles(n.Name)
+	if err != nil {
+		return unavailable(err)
 	}
 	return w.JoinCard(g, n, near, far)
 }

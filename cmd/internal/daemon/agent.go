@@ -46,7 +46,7 @@ func agentConfig(f config.Agent, log hclog.Logger) (nodeagent.Config, error) {
 		ConsoleBytes: f.ConsoleMiB << 20, ScratchBytes: f.ScratchMiB << 20, DrainBudget: f.DrainBudget,
 		SpillDir: string(f.SpillDir), SpillBytes: f.SpillMiB << 20, NoSpill: f.NoSpill,
 		NoPacing: f.NoPacing, NoReferences: f.NoReferences, LazyBytesPerSecond: f.LazyMiBPerS << 20,
-		Bridges: f.Bridges, FabricPlaintext: f.FabricPlaintext,
+		Bridges: f.Bridges, FabricPlaintext: f.FabricPlaintext, KernelNetwork: nodeagent.KernelNetwork(f.KernelNetwork),
 		Tier: tier.Settings{Dir: string(f.Tier.Dir), Bytes: f.Tier.SizeMiB << 20, Group: f.Tier.FailureGroup},
 		Jobs: admission.Dir(f.JobsDir), JobBridges: f.JobBridges,
 		Gateway:  gateway.Site{NATAllow: f.NATAllow, NATForJobs: f.NATForJobs, ForwardAddress: f.ForwardAddress},
