@@ -62,6 +62,7 @@ func CheckAgent(ctx context.Context, path string) []doctor.Check {
 	c.qemu(ctx, f)
 	c.qemuUser(f)
 	c.bridges(f.Bridges)
+	c.kernelNetwork(f.KernelNetwork)
 	c.natAllow(f.NATAllow)
 	if err := yama.Obstacle(); err != nil {
 		c.add("ptrace", "", warning{fmt.Errorf("guests stay paused while their memory and disks are copied: %w", err)})
@@ -277,4 +278,10 @@ func (c *checks) bridges(bridges map[string]string) {
 		}
 	}
 	c.add("bridges", cmp.Or(strings.Join(names, ", "), "none"), problems...)
+}
+
+func (c *checks) kernelNetwork(settings config.KernelNetwork) {
+	if settings != (config.KernelNetwork{}) {
+		*c = append(*c, doctor.KernelNetwork(settings))
+	}
 }

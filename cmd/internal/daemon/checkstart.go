@@ -96,6 +96,7 @@ func agentStartChecks(f config.Agent, cfg *nodeagent.Config) []startCheck {
 		onceOpen(repo, func(_ context.Context, c *checks) { c.tier(f) }),
 		func(_ context.Context, c *checks) { c.qemuUser(f) },
 		func(_ context.Context, c *checks) { c.bridges(f.Bridges) },
+		func(_ context.Context, c *checks) { c.kernelNetwork(f.KernelNetwork) },
 		func(_ context.Context, c *checks) { c.natAllow(f.NATAllow) },
 	}
 }
