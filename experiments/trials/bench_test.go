@@ -98,7 +98,7 @@ func (r *rig) benchUntil(step, size string) *exec.Cmd {
 
 // It takes about 1 minute.
 func TestLong_Bench_MeasuresAllAndLeavesNothing(t *testing.T) {
-	r := newRig(t, 2)
+	r := newRig(t, 2, "--kernel-network")
 	r.start()
 	r.wantMeasured(r.bench("--size", "16MiB", "--rounds", "1"), 1)
 	cmd := r.benchUntil("default checkpoint", "16MiB")
@@ -119,7 +119,7 @@ func TestLong_Bench_MeasuresAllAndLeavesNothing(t *testing.T) {
 
 // TestLong_Bench runs the command with its defaults, and disturbs it. It takes about 5 minutes.
 func TestLong_Bench(t *testing.T) {
-	r := newRig(t, 2)
+	r := newRig(t, 2, "--kernel-network")
 	r.start()
 	step := func(name string, run func(*rig)) {
 		t.Run(name, func(t *testing.T) {

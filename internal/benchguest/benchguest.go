@@ -16,7 +16,8 @@ import (
 var program []byte
 
 // Path names the guest as the kernel of a specification. No file can have this path. Commands and agents of different
-// releases meet, so a guest with other commands needs another path, and another feature in protocol/api.
+// releases meet, so a guest with other commands needs another path, and another feature in protocol/api. Only
+// agents that can offer the transport kernel have the command G.
 const Path = "/proc/fermata/bench"
 
 // These follow from guest.S.

@@ -5,6 +5,7 @@
 #   M  the number of MiB to rewrite
 #   S  the seed of its data
 #   P  the address of the peer's card, with its first byte lowest
+#   G  the MTU of a card with offloads: long frames become TCP packets, to be segmented; lost ones are forgotten
 #   W  work: rewrite the memory from end to end, again and again
 #   T  transmit: send long frames to the peer, as fast as that acknowledges them
 #   R  rest
@@ -29,7 +30,7 @@
 
 	.set	RX_SEEN,  STATE + 0	# used entries taken
 	.set	TX_GIVEN, STATE + 4	# frames sent
-	.set	FRAMES,   STATE + 8	# long frames received
+	.set	PENDING,  STATE + 8	# bytes of payload that are not acknowledged
 
 	# Legacy virtio (virtio 1.1, sections 2.6.2 and 4.1.4.8).
 	.set	QSIZE,   256		# entries of a virtqueue; QEMU's default
@@ -38,6 +39,7 @@
 	.set	HEADER,  10		# bytes before a frame in its buffer
 	.set	MTU,     32000
 	.set	LONG,    HEADER + 14 + MTU
+	.set	TCP_IP,  40		# bytes of both headers
 	.set	SHORT,   HEADER + 60	# an acknowledgement
 	.set	WINDOW,  96		# long frames in flight: 3 MB, like TCP
 	.set	BATCH,   4		# long frames for each acknowledgement
@@ -204,7 +206,22 @@ obey:
 	shrq	$32, %r10
 	movw	%r10w, OUT + HEADER + 4
 	ret
-3:	movb	%al, %r14b
+3:	cmpb	$'G', %al
+	je	segment
+	movb	%al, %r14b
+	ret
+
+# segment asks the card to cut long frames down to the MTU in r10 (virtio 1.1, section 5.1.6.2).
+segment:
+	movl	$(14 + TCP_IP) << 16 | 0x0101, OUT	# needs a checksum, TCP over IPv4, length of the headers
+	subl	$TCP_IP, %r10d
+	movw	%r10w, OUT + 4
+	movl	$16 << 16 | 14 + 20, OUT + 6		# where the checksum begins, and where it goes
+	movl	$tcp_headers, %esi
+	movl	$OUT + HEADER + 12, %edi
+	movl	$2 + TCP_IP, %ecx
+	rep movsb
+	movl	$WINDOW, %r15d
 	ret
 
 report:
@@ -311,8 +328,10 @@ nic_init:
 	movb	$\status, %al
 	outb	%al, %dx
 	.endr
+	movl	%ebp, %edx
+	inl	%dx, %eax
+	andl	$1 << 5 | 1 << 27 | 0x883, %eax	# the features MAC and ANY_LAYOUT; CSUM and TSO4 in both directions
 	leal	4(%rbp), %edx
-	movl	$1 << 5 | 1 << 27, %eax	# the features MAC and ANY_LAYOUT
 	outl	%eax, %dx
 	leal	20(%rbp), %edx		# its address is the source of all frames
 	movl	$OUT + HEADER + 6, %edi
@@ -366,7 +385,7 @@ pci_read:
 	inl	%dx, %eax
 	ret
 
-# nic_poll counts the frames that have come, and acknowledges the long ones.
+# nic_poll counts the frames that have come, and acknowledges the long ones, whole or in segments.
 nic_poll:
 	movl	RX_SEEN, %ecx
 	cmpw	%cx, RXQ + USED + 2
@@ -381,14 +400,17 @@ nic_poll:
 	jnz	2f
 	xorl	%eax, %eax
 	call	nic_notify
-2:	cmpl	$LONG, %ebx
-	je	3f
+2:	cmpl	$SHORT, %ebx
+	ja	3f
 	addl	$BATCH, %r15d
 	jmp	nic_poll
-3:	addq	$MTU, %r9
-	incl	FRAMES
-	testl	$BATCH - 1, FRAMES
-	jnz	nic_poll
+3:	subl	$HEADER + 14, %ebx
+	addq	%rbx, %r9
+	subl	$TCP_IP, %ebx
+	addl	%ebx, PENDING
+	cmpl	$BATCH * (MTU - TCP_IP), PENDING
+	jb	nic_poll
+	subl	$BATCH * (MTU - TCP_IP), PENDING
 	movl	$1, %ecx
 	movl	$SHORT, %esi
 	call	nic_send
@@ -414,6 +436,19 @@ nic_notify:
 	outw	%ax, %dx
 	ret
 
+	.macro	big_endian words:vararg
+	.irp	word, \words
+	.byte	(\word) >> 8, (\word) & 0xff
+	.endr
+	.endm
+
+	.set	ADDRESSES,  0xc000 + 0x0201 + 0xc000 + 0x0202	# the sum of 192.0.2.1 and 192.0.2.2 (RFC 1071)
+	.set	IP_SUM,     0xffff - (0x4500 + MTU + 0x4000 + 0x4006 + ADDRESSES) % 0xffff
+	.set	PSEUDO_SUM, (ADDRESSES + 6 + MTU - 20) % 0xffff
+tcp_headers:
+	big_endian 0x0800
+	big_endian 0x4500, MTU, 0, 0x4000, 0x4006, IP_SUM, 0xc000, 0x0201, 0xc000, 0x0202
+	big_endian 9, 9, 0, 0, 0, 0, 0x5010, 0xffff, PSEUDO_SUM, 0
 digits:
 	.ascii	"0123456789abcdef"
 	.balign	8, 0

@@ -204,8 +204,17 @@ func (a *adviser) restarts() {
 }
 
 func (a *adviser) fabric() {
+	if exceeds(a.KernelRate, a.FabricRate) {
+		a.say("transport", "kernel carries %s MiB/s, and switch %s MiB/s. Write transport: auto for busy networks.",
+			number(a.KernelRate.Median), number(a.FabricRate.Median))
+		return
+	}
 	if a.FabricRate.N == 0 || a.FabricRate.Median >= fastFabric {
 		return
+	}
+	if a.KernelRate.N == 0 {
+		a.say("kernel_network", "where the network is trusted, set it on all nodes and measure again. "+
+			"Frames then stay in the kernel, and are still recorded.")
 	}
 	const bridge = "put the guests on a bridge, whose frames in flight are not recorded"
 	if a.Nodes[0].FabricPlaintext {

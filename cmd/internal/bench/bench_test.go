@@ -189,7 +189,8 @@ func TestAdvise_FollowsTheFigures(t *testing.T) {
 			r.ReadRate.giveUp("no O_DIRECT")
 		}},
 		{"every transient --eager", "after 300 ms", func(r *Report, _ *Node) { r.Restart = about(300) }},
-		{"every transient fabric_plaintext", "200 MiB/s", func(r *Report, _ *Node) {
+		{"every transient transport", "6000 MiB/s", func(r *Report, _ *Node) { r.KernelRate = about(6000) }},
+		{"every transient kernel_network fabric_plaintext", "200 MiB/s", func(r *Report, _ *Node) {
 			r.FabricRate = about(200)
 		}},
 	} {

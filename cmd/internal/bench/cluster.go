@@ -29,9 +29,9 @@ func guestName(i int) string { return fmt.Sprintf("g%d", i+1) }
 // guestMAC is the address of a guest's card. Its first two bytes are 02 and 00.
 func guestMAC(i int) [6]byte { return [6]byte{2, 0, 0, 0, byte(i >> 8), byte(i)} }
 
-// spec returns the specification of the cluster.
-func (p *plan) spec() []byte {
-	b := fmt.Appendf(nil, "name: %s\nnetworks: [{name: lan, mtu: %d}]\nguests:\n", clusterName, benchguest.MTU)
+// spec returns the specification of the cluster, whose network has these keys.
+func (p *plan) spec(network string) []byte {
+	b := fmt.Appendf(nil, "name: %s\nnetworks: [{name: lan, %s}]\nguests:\n", clusterName, network)
 	for i, n := range p.nodes {
 		mac := guestMAC(i)
 		b = fmt.Appendf(b, "- {name: %s, node: %q, accel: %s, memory: %dMiB, kernel: %s, cmdline: %s,\n"+

@@ -42,7 +42,9 @@ case for storage. Guests that leave their node no processor lose more work.
              packs, with O_DIRECT; storage.mib_per_s does not limit it
   restart    of the stopped cluster on the same nodes, from a checkpoint that
              they have not read through their page caches
-  fabric     frames of 32,000 bytes from the first node's guest to the second's
+  fabric     frames of 32,000 bytes from the first node's guest to the second's,
+             through the switch; and as TCP packets with offloads through the
+             transport kernel, if both nodes offer it
 
 Times are those of the worst guest, and storage rates are totals of all nodes.
 What cannot be measured is reported with the reason, and is no error. Each

@@ -40,6 +40,7 @@ type Report struct {
 	EagerRate        Figure `json:"eager_restart_mib_per_s"`
 	ReadRate         Figure `json:"direct_read_mib_per_s"`
 	FabricRate       Figure `json:"fabric_mib_per_s"`
+	KernelRate       Figure `json:"kernel_transport_mib_per_s"`
 
 	Lookup Figure `json:"metadata_lookup_us"`
 	Create Figure `json:"metadata_create_us"`
@@ -193,6 +194,7 @@ func (r *Report) rows() []row {
 		{"metadata, create and remove", "us", &r.Create},
 		{"metadata, commit a file", "us", &r.Commit},
 		{"fabric", "MiB/s", &r.FabricRate},
+		{"fabric, transport kernel", "MiB/s", &r.KernelRate},
 	}
 }
 

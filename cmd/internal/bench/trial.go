@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"fermata/cmd/internal/remote"
+	"fermata/internal/benchguest"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
@@ -54,7 +55,7 @@ func (t *trial) run(ctx context.Context) (*Report, error) {
 	t.part = "start"
 	first, err := t.start(ctx)
 	if mib := t.fitting(first); err == nil && mib < t.mib {
-		t.part, t.mib, t.guests, t.taken = fmt.Sprintf("start again with %d MiB", mib), mib, nil, nil
+		t.part, t.mib = fmt.Sprintf("start again with %d MiB", mib), mib
 		if _, err = remove(ctx, t.op); err == nil {
 			first, err = t.start(ctx)
 		}
@@ -79,9 +80,14 @@ func (t *trial) measure(ctx context.Context) error {
 	}
 	if len(t.guests) < 2 {
 		t.report.FabricRate.giveUp("it takes two nodes, and only " + t.guests[0].node + " took part")
+		t.report.KernelRate = t.report.FabricRate
 		return nil
 	}
-	return t.repeat(ctx, "fabric", fabricTime, t.fabricRound)
+	round := func(ctx context.Context) error { return t.transfer(ctx, &t.report.FabricRate) }
+	if err := t.repeat(ctx, "fabric", fabricTime, round); err != nil {
+		return err
+	}
+	return t.measureKernel(ctx)
 }
 
 // fitting returns the size with which to go on after a first checkpoint.
@@ -138,23 +144,23 @@ func (t *trial) rewrite() error {
 	})
 }
 
-// start boots the guests, and returns the time of their first full checkpoint. That is no figure, because the nodes
-// have yet to learn how the guests write.
-func (t *trial) start(ctx context.Context) (time.Duration, error) {
+// boot creates the cluster of a plan, with these keys for its network, and waits for its guests.
+func (t *trial) boot(ctx context.Context, p *plan, network string) error {
 	t.say("boot the guests")
 	// If an interrupt cancelled this call, the cluster could appear after the clean-up.
-	_, err := t.op.CreateCluster(context.WithoutCancel(ctx), &api.CreateClusterRequest{SpecYaml: t.spec()})
+	_, err := t.op.CreateCluster(context.WithoutCancel(ctx), &api.CreateClusterRequest{SpecYaml: p.spec(network)})
 	if err != nil {
-		return 0, err
+		return err
 	}
 	req := &api.StartClusterRequest{Name: clusterName}
 	if _, err := remote.Request(t.op.StartCluster, req).Await(ctx, nil); err != nil {
-		return 0, err
+		return err
 	}
-	for i, n := range t.plan.nodes {
+	t.guests, t.taken = nil, nil
+	for i, n := range p.nodes {
 		t.guests = append(t.guests, &guest{name: guestName(i), node: n.GetName()})
 	}
-	err = t.each(func(i int, g *guest) error {
+	return t.each(func(i int, g *guest) error {
 		if err := g.attach(ctx, t.op); err != nil {
 			return err
 		}
@@ -162,9 +168,14 @@ func (t *trial) start(ctx context.Context) (time.Duration, error) {
 			return err
 		}
 		peer := guestMAC(i ^ 1)
-		return g.tell(fmt.Sprintf("%xM%xS%xP", t.mib, rand.Uint64(), binary.LittleEndian.Uint64(append(peer[:], 0, 0))))
+		return g.tell(fmt.Sprintf("%xM%xS%xP", p.mib, rand.Uint64(), binary.LittleEndian.Uint64(append(peer[:], 0, 0))))
 	})
-	if err != nil {
+}
+
+// start boots the guests, and returns the time of their first full checkpoint. That is no figure, because the nodes
+// have yet to learn how the guests write.
+func (t *trial) start(ctx context.Context) (time.Duration, error) {
+	if err := t.boot(ctx, t.plan, fmt.Sprintf("mtu: %d", benchguest.MTU)); err != nil {
 		return 0, err
 	}
 	// Only the deletion of a checkpoint frees the packs of an aborted round. So take a tiny one, whatever comes.
@@ -391,8 +402,8 @@ func (t *trial) restart(ctx context.Context, from *api.Checkpoint, how api.Memor
 	})
 }
 
-// fabricRound counts what arrives at the second guest while the first one sends.
-func (t *trial) fabricRound(ctx context.Context) (err error) {
+// transfer counts what arrives at the second guest while the first one sends.
+func (t *trial) transfer(ctx context.Context, into *Figure) (err error) {
 	sender, receiver := t.guests[0], t.guests[1]
 	t.say("from " + sender.node + " to " + receiver.node)
 	var s span
@@ -409,8 +420,8 @@ func (t *trial) fabricRound(ctx context.Context) (err error) {
 		return err
 	}
 	if s.to.received <= s.from.received {
-		t.report.FabricRate.giveUp("no frames of " + sender.node + " arrived on " + receiver.node + " in a round")
+		into.giveUp("no frames of " + sender.node + " arrived on " + receiver.node + " in a round")
 	}
-	t.report.FabricRate.add(float64(s.to.received-s.from.received) / (1 << 20) / s.seconds())
+	into.add(float64(s.to.received-s.from.received) / (1 << 20) / s.seconds())
 	return sender.tell("R")
 }
