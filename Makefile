@@ -49,13 +49,16 @@ guests-for-%:
 ready-for-%:
 	@$(MAKE) --no-print-directory -j 2 guests-for-$* build
 
+# What carries the frames of the next two targets: switch or kernel.
+TRANSPORT := switch
+
 .PHONY: demo
 demo: ready-for-demo ## checkpoint, kill and restart a cluster with a running MPI job
-	build/demo --out build/demo.json
+	build/demo --transport $(TRANSPORT) --out build/demo.json
 
 .PHONY: demo-control
 demo-control: ready-for-demo ## the same without frames in flight, to show that the demo can fail
-	build/demo --control --out build/demo-control.json
+	build/demo --transport $(TRANSPORT) --control --out build/demo-control.json
 
 .PHONY: demo-container
 demo-container: guests-for-container ## run an MPI job from an OCI image, kill everything, and restart it

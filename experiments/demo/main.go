@@ -37,6 +37,7 @@ func run(ctx context.Context, args []string) error {
 	fs.StringVar(&o.GuestDir, "guest-dir", "build/guest", "directory with the guests' kernel and RAM disk")
 	fs.StringVar(&o.Dir, "dir", "build/demo-lab", "directory of the lab; its content is deleted first")
 	fs.StringVar(&o.Out, "out", "", "write the result as JSON to this file")
+	fs.StringVar(&o.Transport, "transport", "switch", "transport of the network: switch or kernel")
 	fs.IntVar(&o.Guests, "guests", 4, "number of guests")
 	fs.BoolVar(&o.Quick, "quick", false, "run a shorter MPI program")
 	fs.BoolVar(&o.Control, "control", false, "omit frames in flight from the checkpoints, to show that the canary then loses datagrams")
@@ -49,6 +50,9 @@ func run(ctx context.Context, args []string) error {
 	}
 	if fs.NArg() > 0 {
 		return fmt.Errorf("unexpected argument %q", fs.Arg(0))
+	}
+	if o.Transport != "switch" && o.Transport != "kernel" {
+		return fmt.Errorf("--transport %q: want switch or kernel", o.Transport)
 	}
 	report, err := perform(ctx, o, os.Stderr)
 	if err != nil {

@@ -25,6 +25,7 @@ const (
 // options holds the flags.
 type options struct {
 	Fermata, GuestDir, Dir, Out string
+	Transport                   string // of the network; empty: the default
 	Guests                      int
 	Quick, Control, Keep        bool
 }
@@ -81,7 +82,7 @@ func perform(ctx context.Context, o options, progress io.Writer) (_ *report, err
 		return nil, err
 	}
 
-	l := &labrun.Lab{Fermata: o.Fermata, Dir: o.Dir, Nodes: nodeCount}
+	l := &labrun.Lab{Fermata: o.Fermata, Dir: o.Dir, Nodes: nodeCount, KernelNetwork: o.Transport == "kernel"}
 	defer func() {
 		err = errors.Join(err, l.End())
 		if err == nil && !o.Keep {
@@ -94,7 +95,7 @@ func perform(ctx context.Context, o options, progress io.Writer) (_ *report, err
 	}
 	say.act("creating and starting a cluster of %d guests", o.Guests)
 	spec := filepath.Join(o.Dir, "cluster.yaml")
-	if err := os.WriteFile(spec, clusterSpec(app, o.GuestDir), 0o644); err != nil {
+	if err := os.WriteFile(spec, clusterSpec(app, o.GuestDir, o.Transport), 0o644); err != nil {
 		return nil, fmt.Errorf("write specification: %w", err)
 	}
 	if err := l.Command(ctx, progress, nil, "cluster", "create", "-f", spec); err != nil {

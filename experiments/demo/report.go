@@ -21,6 +21,7 @@ type report struct {
 	Guests      []placement      `json:"guests"` // before the kill
 	Nodes       int              `json:"nodes"`
 	Control     bool             `json:"control"`
+	Transport   string           `json:"transport"`
 	MPI         mpiResult        `json:"mpi"`
 	Canary      canaryResult     `json:"canary"`
 	Checkpoints []checkpointLine `json:"checkpoints"`
@@ -69,7 +70,9 @@ type checkpointLine struct {
 	FramesDiscarded uint64 `json:"frames_discarded"` // frames in flight that the control omitted
 }
 
-func newReport(o options) *report { return &report{Nodes: nodeCount, Control: o.Control} }
+func newReport(o options) *report {
+	return &report{Nodes: nodeCount, Control: o.Control, Transport: o.Transport}
+}
 
 func (r *report) addCheckpoint(cp printed.Checkpoint) {
 	line := checkpointLine{

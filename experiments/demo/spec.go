@@ -13,9 +13,12 @@ const guestMemory = "192MiB"
 
 // clusterSpec returns the specification of a cluster whose guests are on one network and
 // spread over the nodes.
-func clusterSpec(app guests.Cluster, guestDir string) []byte {
+func clusterSpec(app guests.Cluster, guestDir, transport string) []byte {
 	var b strings.Builder
 	fmt.Fprintf(&b, "name: %s\nnetworks:\n  - name: lan\n", clusterName)
+	if transport != "" {
+		fmt.Fprintf(&b, "    transport: %s\n", transport)
+	}
 	fmt.Fprintf(&b, "defaults:\n  accel: tcg\n  machine: pc-q35-7.2\n  cpu: qemu64\n  memory: %s\n  vcpus: 1\n", guestMemory)
 	fmt.Fprintf(&b, "  kernel: %s\n  initrd: %s\n", filepath.Join(guestDir, "vmlinuz"), filepath.Join(guestDir, "initrd.img"))
 	b.WriteString("placement:\n  policy: spread\nguests:\n")
