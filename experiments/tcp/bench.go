@@ -31,7 +31,8 @@ func (b *bench) start(ctx context.Context) (err error) {
 	if b.guestDir, err = filepath.Abs(b.guestDir); err != nil {
 		return err
 	}
-	if b.lab, err = b.startLab(ctx, b.fermata); err != nil {
+	kernel := slices.ContainsFunc(b.arms, func(a string) bool { return strings.HasSuffix(a, netKernel) })
+	if b.lab, err = b.startLab(ctx, b.fermata, kernel); err != nil {
 		return err
 	}
 	if b.bareKernel, err = bare.Build(ctx, b.lab.Dir); err != nil {
@@ -43,13 +44,13 @@ func (b *bench) start(ctx context.Context) (err error) {
 	if b.other, err = release.Find(ctx, b.other); err != nil {
 		return err
 	}
-	b.otherLab, err = b.startLab(ctx, b.other)
+	b.otherLab, err = b.startLab(ctx, b.other, false)
 	return err
 }
 
-func (b *bench) startLab(ctx context.Context, binary string) (*labrun.Scratch, error) {
+func (b *bench) startLab(ctx context.Context, binary string, kernel bool) (*labrun.Scratch, error) {
 	return labrun.NewScratchOf(ctx, b.scratch, name, 2, func(l *labrun.Lab) {
-		l.Args = append(l.Args, "--bridge", bridgeName)
+		l.Args, l.KernelNetwork = append(l.Args, "--bridge", bridgeName), kernel
 		if binary != "" {
 			l.Fermata = binary
 		}
@@ -75,7 +76,12 @@ func (b *bench) measure(ctx context.Context, r *row) error {
 	if a.other {
 		lab = b.otherLab
 	}
-	if a.bare {
+	switch {
+	case a.pause:
+		return b.measurePause(ctx, lab, a.network, r)
+	case b.every > 0:
+		return b.measureInterval(ctx, lab, a, r)
+	case a.bare:
 		return b.measureBare(ctx, lab, a.network, r)
 	}
 	return b.measureLinux(ctx, lab, a.network, r)
@@ -83,10 +89,6 @@ func (b *bench) measure(ctx context.Context, r *row) error {
 
 // watch runs guests until done returns true for the console of the first one.
 func watch(ctx context.Context, lab *labrun.Scratch, network string, l load, done func([]byte) (bool, error)) error {
-	boot := bootInLab
-	if network == netTaps {
-		boot = bootOnTaps
-	}
 	running, err := boot(ctx, lab, network, l)
 	if err != nil {
 		return err
@@ -101,23 +103,41 @@ func watch(ctx context.Context, lab *labrun.Scratch, network string, l load, don
 	return errors.Join(err, running.end())
 }
 
-func (b *bench) measureLinux(ctx context.Context, lab *labrun.Scratch, network string, r *row) error {
-	app := guests.Cluster{Count: 2, Tick: time.Hour}
-	app.Kernel = fmt.Sprintf("fermata.flow=%d,%d", b.times, b.length.Milliseconds())
-	if b.iterations > 0 && (network == netTaps || network == netDefault) {
-		app.Count, app.Work, app.MPI = 4, guests.RunMPI, guests.DemoMPI()
-		app.MPI.Iterations = b.iterations
-	}
+// flows describes two Linux guests that measure a TCP connection so many times.
+func flows(times int, length time.Duration) guests.Cluster {
+	setting := fmt.Sprintf("fermata.flow=%d,%d", times, length.Milliseconds())
+	return guests.Cluster{Count: 2, Tick: time.Hour, Kernel: setting}
+}
+
+func (b *bench) linuxLoad(app guests.Cluster) (load, error) {
 	if err := app.Validate(); err != nil {
-		return fmt.Errorf("describe guests: %w", err)
+		return load{}, fmt.Errorf("describe guests: %w", err)
 	}
 	l := load{tapMTU: 1500}
 	l.kernel, l.initrd = guests.ImageFiles(b.guestDir)
 	for i := range app.Count {
 		l.cmdlines = append(l.cmdlines, app.Cmdline(i+1))
 	}
+	return l, nil
+}
+
+func (b *bench) bareLoad(cmdlines ...string) load {
+	// The guest has no offloads, so on taps it gets the long frames of a default network. It ignores its RAM disk.
+	return load{kernel: b.bareKernel, initrd: b.bareKernel, tapMTU: 32000, cmdlines: cmdlines}
+}
+
+func (b *bench) measureLinux(ctx context.Context, lab *labrun.Scratch, network string, r *row) error {
+	app := flows(b.times, b.length)
+	if b.iterations > 0 && (network == netTaps || network == netDefault) {
+		app.Count, app.Work, app.MPI = 4, guests.RunMPI, guests.DemoMPI()
+		app.MPI.Iterations = b.iterations
+	}
+	l, err := b.linuxLoad(app)
+	if err != nil {
+		return err
+	}
 	var got row
-	err := watch(ctx, lab, network, l, func(console []byte) (bool, error) {
+	err = watch(ctx, lab, network, l, func(console []byte) (bool, error) {
 		got = resultsOn(console)
 		return len(got.MBPerS) == b.times && (app.Work == guests.Idle || len(got.MPIS) > 0), nil
 	})
@@ -142,9 +162,7 @@ func resultsOn(console []byte) (r row) {
 // measureBare reads the data planes' processor time while the guest rests between its streams and its round trips. A
 // round in which this process has missed the rest has no such figure.
 func (b *bench) measureBare(ctx context.Context, lab *labrun.Scratch, network string, r *row) error {
-	// The guest has no offloads, so on taps it gets the long frames of a default network. It ignores its RAM disk.
-	l := load{kernel: b.bareKernel, initrd: b.bareKernel, tapMTU: 32000}
-	l.cmdlines = []string{bare.Measure(b.times, b.length), ""}
+	l := b.bareLoad(bare.Measure(b.times, b.length), "")
 	before, err := planeTime(lab)
 	if err != nil {
 		return err
@@ -164,7 +182,7 @@ func (b *bench) measureBare(ctx context.Context, lab *labrun.Scratch, network st
 	for i := range b.times {
 		r.MBPerS, r.RoundTripUS = append(r.MBPerS, got.BytesPerS[i]/1e6), append(r.RoundTripUS, got.RoundTripS[i]*1e6)
 	}
-	if used > 0 && network != netTaps && network != netBridged {
+	if used > 0 && !isPlain(network) && network != netBridged && network != netKernel {
 		r.PlaneSPerGB = append(r.PlaneSPerGB, used.Seconds()/got.Bytes*1e9)
 	}
 	return nil

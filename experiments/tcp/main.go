@@ -5,6 +5,9 @@
 // Arms with bare guests show the limit of the network itself, and the processor time of the data planes. Further arms
 // run another binary of Fermata, in a lab of its own.
 //
+// The transport kernel is compared with plain QEMU on bridges and VXLAN. With -every, a round gives one mean for an
+// interval with one checkpoint. Further arms measure how long a barrier pauses eight guests that fill the network.
+//
 // Each round boots the guests of all arms, one arm after the other and in random order.
 package main
 
@@ -35,7 +38,7 @@ const baseline = "78b78aa6"
 type options struct {
 	arms                 []string
 	n, times, iterations int
-	length               time.Duration
+	length, every        time.Duration
 	json                 bool
 	scratch, guestDir    string
 	fermata, other       string
@@ -46,11 +49,13 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs.SetOutput(complaints)
 	quick := fs.Bool("quick", false, "run one short round: shows that the experiment works, but measures nothing")
 	arms := fs.String("arms", "taps,default,1500,bridged,bare-taps,bare-default,other-bare-default",
-		"`list` of taps, default, bridged, and MTUs. With bare- before one, the guests touch no payload. "+
+		"`list` of taps, vxlan, default, kernel, bridged, and MTUs. With bare- before one, the guests touch no payload. "+
+			"With pause- instead, eight such guests get checkpoints. "+
 			"With other- before all that, the binary is that of -other")
 	fs.IntVar(&o.n, "n", 3, "number of rounds")
-	fs.IntVar(&o.times, "times", 2, "measurements of TCP in each round")
+	fs.IntVar(&o.times, "times", 2, "measurements of TCP or of the pause in each round")
 	fs.DurationVar(&o.length, "length", time.Second, "duration of each stream")
+	fs.DurationVar(&o.every, "every", 0, "measure one such `interval` between checkpoints in each round, and no MPI job")
 	fs.IntVar(&o.iterations, "iterations", 50, "iterations of the MPI job, in the arms taps and default; 0: none")
 	fs.StringVar(&o.scratch, "dir", "/dev/shm", "`directory` for the lab")
 	fs.StringVar(&o.guestDir, "guest-dir", "build/guest", "`directory` of the guests' image")
@@ -65,6 +70,9 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 		for _, a := range o.arms {
 			_, err := parseArm(a)
 			errs = append(errs, err)
+		}
+		if o.every < 0 {
+			errs = append(errs, errors.New("-every must not be negative"))
 		}
 		if o.length > bare.MaxLength {
 			errs = append(errs, fmt.Errorf("want at most %s for -length", bare.MaxLength))
@@ -85,6 +93,7 @@ type row struct {
 	MPIS        result.Sample `json:"mpi_s,omitempty"` // four guests, without the start of the ranks
 	// PlaneSPerGB is the processor time of both data planes for the streams of bare guests, once for each round.
 	PlaneSPerGB result.Sample `json:"data_plane_s_per_gb,omitempty"`
+	PauseMS     result.Sample `json:"pause_ms,omitempty"` // the longest of each checkpoint
 }
 
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err error) {
@@ -111,7 +120,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) (err erro
 			if err := b.measure(ctx, r); err != nil {
 				return fmt.Errorf("arm %s: %w", r.Arm, err)
 			}
-			note("round %d of %d, %s: %s MB/s, %s µs", round+1, o.n, r.Arm, r.MBPerS, r.RoundTripUS)
+			note("round %d of %d, %s: %s MB/s, %s µs, pause %s ms", round+1, o.n, r.Arm, r.MBPerS, r.RoundTripUS, r.PauseMS)
 		}
 	}
 	doc.Goals = goals(doc.Rows)
@@ -137,6 +146,14 @@ func goals(rows []row) (all []result.Goal) {
 	compare(result.AtMost, "processor time for a byte"+overOther, 0.65, ours.PlaneSPerGB, other.PlaneSPerGB)
 	compare(result.AtLeast, "throughput"+overOther, 1.25, ours.MBPerS, other.MBPerS)
 	compare(result.AtMost, "round trip"+overOther, 1, ours.RoundTripUS, other.RoundTripUS)
+	for _, prefix := range []string{"", prefixBare} {
+		ours, plain := byArm[prefix+netKernel], byArm[prefix+netVXLAN]
+		over := " of " + ours.Arm + " over that of " + plain.Arm
+		compare(result.AtLeast, "throughput"+over, 0.95, ours.MBPerS, plain.MBPerS)
+		compare(result.AtMost, "round trip"+over, 1.1, ours.RoundTripUS, plain.RoundTripUS)
+	}
+	compare(result.AtMost, "pause with the transport kernel over that of the switch's barrier", 1.5,
+		byArm[prefixPause+netKernel].PauseMS, byArm[prefixPause+netDefault].PauseMS)
 	return all
 }
 
@@ -149,5 +166,7 @@ func columns() []result.Column[row] {
 		{Name: "MPI s", Cell: func(r row) string { return r.MPIS.String() }},
 		{Name: "N", Cell: func(r row) string { return strconv.Itoa(len(r.PlaneSPerGB)) }},
 		{Name: "DATA PLANES s/GB", Cell: func(r row) string { return r.PlaneSPerGB.String() }},
+		{Name: "N", Cell: func(r row) string { return strconv.Itoa(len(r.PauseMS)) }},
+		{Name: "PAUSE ms", Cell: func(r row) string { return r.PauseMS.String() }},
 	}
 }

@@ -49,6 +49,9 @@ func Measure(times int, length time.Duration) string {
 	return fmt.Sprintf("bare.times=%d bare.ms=%d", times, length.Milliseconds())
 }
 
+// Alternate is like Measure, but a stream and a series of round trips take turns for ever.
+func Alternate(length time.Duration) string { return Measure(1, length) + " bare.alternate=1" }
+
 // Flood is the command line of a guest that broadcasts as fast as its card takes frames, for ever.
 const Flood = "bare.flood=1"
 

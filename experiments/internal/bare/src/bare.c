@@ -301,7 +301,7 @@ void run(const uint32_t *multiboot)
 {
 	const char *line = (const char *)multiboot[4];
 	uint32_t times = setting(line, "bare.times="), ticks = setting(line, "bare.ms=") * TICKS_PER_MS;
-	uint32_t flood = setting(line, "bare.flood=");
+	uint32_t flood = setting(line, "bare.flood="), alternate = setting(line, "bare.alternate=");
 	start_clocks();
 	start_card();
 	while (flood)
@@ -310,6 +310,10 @@ void run(const uint32_t *multiboot)
 		while (!has_peer) {
 			send(QUESTION, 0, SHORTEST);
 			receive();
+		}
+		while (alternate) {
+			stream(ticks);
+			round_trips(ticks / 2);
 		}
 		for (uint32_t i = 0; i < times; i++)
 			stream(ticks);
