@@ -95,7 +95,7 @@ drain_budget: 2s  # how long to wait before a pause until the guest has received
 # bridges: # bridges of this node that clusters may use; default: none
 #   office: br0 # specifications use the name office for the device br0
 
-# kernel_network: # offers the transport kernel, which is fast but not encrypted. Default: off
+# kernel_network: # offers the transport kernel, without encryption; see docs/kernel-network.md. Default: off
 #   interface: eth1 # leads to the other nodes, over a wire that you trust
 #   port: 4789      # UDP, for VXLAN; the same on all nodes
 
