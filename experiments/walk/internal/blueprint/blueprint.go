@@ -58,12 +58,23 @@ func (b Cluster) networkNames() []string {
 	return []string{"lan", "lan2", "lan3"}[:max(b.Shape.Cards, 1)]
 }
 
+// shape keeps frames so small that they fit into VXLAN on the rig's cables.
+func (b Cluster) shape() guest.Shape {
+	if b.Queues > 0 {
+		b.Shape.MTU = min(b.Shape.MTU, 9000)
+	}
+	return b.Shape
+}
+
 func (b Cluster) networks() string {
 	var all []string
 	for i, name := range b.networkNames() {
 		keys := "name: " + name
-		if b.Shape.MTU > 0 {
-			keys += fmt.Sprint(", mtu: ", b.Shape.MTU)
+		if b.shape().MTU > 0 {
+			keys += fmt.Sprint(", mtu: ", b.shape().MTU)
+		}
+		if b.Queues > 0 {
+			keys += fmt.Sprint(", transport: kernel, queues: ", b.Queues)
 		}
 		if i == 0 {
 			keys += fmt.Sprint(", gateway: ", b.Gateway, b.NetworkKeys)
@@ -86,7 +97,7 @@ func (b Cluster) machineKeys() string {
 	if s.Shape.Excluded {
 		keys += fmt.Sprintf("excluded_memory: [{start: %#x, size: %dKiB}], ", guest.ExcludedStart, guest.ExcludedBytes>>10)
 	}
-	return keys + fmt.Sprintf("kernel: kernel, cmdline: %q", s.Shape.CommandLine())
+	return keys + fmt.Sprintf("kernel: kernel, cmdline: %q", b.shape().CommandLine())
 }
 
 func (b Cluster) entries(guests []string) (entries string) {
@@ -143,6 +154,9 @@ storage: {compression: %s, mib_per_s: %d}
 		}
 		if s.Monitored {
 			node.Settings += "metrics: {listen: '127.0.0.1:7490', plaintext: true}\n"
+		}
+		if s.Queues > 0 {
+			node.Settings += "kernel_network: {interface: eth0}\n"
 		}
 		if s.PlainFabric {
 			node.Settings += "fabric_plaintext: true\n"

@@ -50,6 +50,7 @@ type Settings struct {
 	AVX      bool
 	Disks    []Disk
 	Gateway  bool
+	Queues   int  // of each card with the transport kernel; 0: the networks have the switch
 	Recovery bool // is automatic at first
 
 	Container  bool // the guests run Linux, from the image of a container

@@ -43,6 +43,9 @@ var traits = []trait{
 	{"plain-fabric", 6, func(s *Settings, _ *rand.Rand) { s.PlainFabric = true }},
 	{"huge-pages", 0, func(s *Settings, _ *rand.Rand) { s.Nodes = []Memory{Anonymous, Huge, Anonymous} }},
 	{"anonymous", 0, func(s *Settings, _ *rand.Rand) { s.Nodes = []Memory{Anonymous, Anonymous, Anonymous} }},
+	{"kernel-net", 0, func(s *Settings, r *rand.Rand) {
+		s.Queues, s.Nodes = Pick(r, 1, 1, 2), append(s.Nodes, Shared)[:3]
+	}},
 }
 
 // Traits returns the names of the settings that can be forced or forbidden.

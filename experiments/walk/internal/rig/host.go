@@ -27,7 +27,7 @@ type Host struct {
 	daemon  atomic.Pointer[os.Process] // the latest
 }
 
-const cableScript = `ip link add "$1" up master hub type veth peer name eth0 netns "$0"
+const cableScript = `ip link add "$1" up mtu 9050 master hub type veth peer name eth0 mtu 9050 netns "$0"
 nsenter -t "$0" -n sh -ec "ip link set lo up; ip address add $2/24 dev eth0; ip link set eth0 up"`
 
 // connect creates the host's namespaces, and its cable to the hub.

@@ -21,7 +21,9 @@ func (a *Walk) outsideVisitor(key, more string) blueprint.Cluster {
 // Bridged saves and restores guests whose frames Fermata does not see, and may therefore lose.
 func Bridged(a *Walk) error {
 	a.Turn.Lossy = true
-	return a.Visit(a.outsideVisitor("bridge", ""), func(v *Walk) error {
+	b := a.outsideVisitor("bridge", "")
+	b.Queues = 0
+	return a.Visit(b, func(v *Walk) error {
 		return InTurn(func() error { return v.Take() }, v.Question, v.BackAndQuestion)
 	})
 }
