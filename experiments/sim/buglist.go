@@ -27,13 +27,14 @@ var roundBugs = []bug{
 		{"protocol/round/member_event.go", "!m.allMarked()", "$old && !$broken"},
 	}},
 	{"close the record without waiting for the counts", "I20", []edit{
-		{kernelFile, "wire.arrived+wire.tally.givenUp < wire.tally.announced", "$old && !$broken"},
+		{kernelFile, "slices.ContainsFunc(n.flush.peers, n.expectsFrames)", "$old && !$broken"},
 	}},
 	{"resume before all peers are ready", "I20", []edit{
 		{kernelFile, "!slices.ContainsFunc(n.flush.peers, unready)", "$old || $broken"},
 	}},
 	{"trust the counts after a cut that has given frames up", "I20", []edit{
-		{kernelFile, "wire.tally.missing > 0", "$old && !$broken"},
+		{kernelFile, "wire.arrived < wire.tally.announced",
+			"$old && (!$broken || wire.arrived+wire.tally.givenUp < wire.tally.announced)"},
 	}},
 	{"give frames up without reporting them", "I20", []edit{
 		{kernelFile, "n.w.stats.FramesMissing += t.missing",

@@ -53,7 +53,6 @@ const (
 	peerSent     field = 8 * iota
 	peerReceived       // each of these has passed a gate, or is counted in one
 	peerForgiven       // those that had not arrived at the last cut
-	peerDoubtful       // not 0: that cut has changed peerForgiven
 )
 
 // The fields of a card. They count packets.

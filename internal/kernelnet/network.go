@@ -87,8 +87,8 @@ const QuietTime = 20 * time.Millisecond
 // Flush waits until the frames that peers have sent have reached the gates, and returns how many have not since the last
 // call. sent has the peers' results of Sent.
 //
-// A frame that was given up may have been only late, and would then make up for one that is in flight now. So the next
-// call waits for QuietTime in any case.
+// A frame that was given up may have been only late, and would then make up for one that is in flight now. So as long
+// as any is missing, each call waits for QuietTime.
 func (n *Network) Flush(ctx context.Context, sent map[string]uint64) (missing uint64, err error) {
 	want := map[slot]int64{}
 	for node, frames := range sent {
@@ -103,7 +103,7 @@ func (n *Network) Flush(ctx context.Context, sent map[string]uint64) (missing ui
 		all, whole := int64(0), true
 		for peer, frames := range want {
 			got := peer.load(peerReceived)
-			all, whole = all+got, whole && got+peer.load(peerForgiven) == frames && peer.load(peerDoubtful) == 0
+			all, whole = all+got, whole && got == frames && peer.load(peerForgiven) >= 0
 		}
 		// While this process had no processor, the kernel's threads may have had none either.
 		quiet, polled = quiet+min(time.Since(polled), 2*maxPoll), time.Now()
@@ -117,7 +117,6 @@ func (n *Network) Flush(ctx context.Context, sent map[string]uint64) (missing ui
 	}
 	for peer, frames := range want {
 		change := frames - peer.load(peerReceived) - peer.load(peerForgiven)
-		peer.store(peerDoubtful, change)
 		peer.add(peerForgiven, change)
 		missing += uint64(max(change, 0))
 	}

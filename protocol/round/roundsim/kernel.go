@@ -109,11 +109,11 @@ func (n *node) flushWires() bool {
 	return !slices.ContainsFunc(n.flush.peers, unready)
 }
 
-// expectsFrames reports whether frames of a peer may still be on their way. Those that the previous cut has given up
-// may have come since, and would then be counted in place of others.
+// expectsFrames reports whether frames of a peer may still be on their way. It cannot leave out those that earlier
+// cuts have given up: they may have come since, and would then be counted in place of others.
 func (n *node) expectsFrames(peer round.NodeID) bool {
 	wire := n.wireFrom(peer)
-	return wire.arrived+wire.tally.givenUp < wire.tally.announced || wire.tally.missing > 0
+	return wire.arrived < wire.tally.announced
 }
 
 // closeRecord gives up the frames that have not arrived, and tells the peers that the node is ready.
@@ -168,7 +168,7 @@ func (w *world) checkWire(e round.Epoch, from, to round.NodeID) error {
 		if at, died := l.lost[number]; present || died && at < w.check.firstCut[e] {
 			continue
 		}
-		if absent++; !l.wire.spoilt[number] && report.before.lateCuts < 2 {
+		if absent++; !l.wire.spoilt[number] {
 			return breach("frame %d was neither lost nor late, but is in no image", number)
 		}
 	}
