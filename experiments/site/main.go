@@ -7,7 +7,7 @@
 // scripts/slowclock.c.
 //
 //	go run ./experiments/site [-kernels 6.1,6.12] [-short] [-reboot] [-huge] [-rootless] [-o json]
-//	go run ./experiments/site -walk STEPS [-seed 4] [-with busy,two-vcpus,huge-pages]
+//	go run ./experiments/site -walk STEPS [-seed 4] [-with busy,two-vcpus,huge-pages] [-without job]
 //
 // Run it as root, at the top of the source tree. It keeps the machines' root file system in build/site.
 package main
@@ -38,6 +38,7 @@ type options struct {
 	walk     int // steps of the random walk; 0: the usual run
 	seed     uint64
 	with     string // the settings that it forces
+	without  string // the settings and steps that it leaves out
 }
 
 func main() { os.Exit(result.Main("site", run)) }
@@ -55,6 +56,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	flags.IntVar(&o.walk, "walk", 0, "only take so many `steps` of experiments/walk under KVM, on the first kernel")
 	flags.Uint64Var(&o.seed, "seed", 4, "the seed of that walk")
 	flags.StringVar(&o.with, "with", "", "the `settings` that it forces, such as "+hardest)
+	flags.StringVar(&o.without, "without", "", "the `settings` and steps that it leaves out")
 	asJSON, err := result.ParseFlags(flags, args, func() error {
 		o.kernels = strings.Split(*list, ",")
 		unknown := func(k string) bool { return !slices.Contains(kernels, k) }
@@ -67,8 +69,10 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		if o.rootless && (o.reboot || o.huge || o.walk != 0) {
 			return errors.New("-rootless excludes -reboot, -huge and -walk")
 		}
-		if o.with != "" && (o.walk == 0 || strings.Trim(o.with, "abcdefghijklmnopqrstuvwxyz-,") != "") {
-			return fmt.Errorf("-with %s: it needs -walk, and wants names with commas", o.with)
+		for option, names := range map[string]string{"-with": o.with, "-without": o.without} {
+			if names != "" && (o.walk == 0 || strings.Trim(names, "abcdefghijklmnopqrstuvwxyz-,") != "") {
+				return fmt.Errorf("%s %s: it needs -walk, and wants names with commas", option, names)
+			}
 		}
 		if o.walk < 0 {
 			return fmt.Errorf("-walk %d: must not be negative", o.walk)

@@ -49,9 +49,9 @@ func (s *site) takeWalk(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	without := ""
-	if slices.Contains(strings.Split(s.with, ","), "busy") {
-		without = crowding
+	with, without := strings.Split(s.with, ","), s.without
+	if slices.Contains(with, "busy") {
+		without = strings.TrimSuffix(crowding+","+without, ",")
 	}
 	if err := session.Start(fmt.Sprintf(walkCommand, s.seed, s.walk, s.with, without)); err != nil {
 		return err
@@ -65,6 +65,12 @@ func (s *site) takeWalk(ctx context.Context) error {
 	}
 	s.show("the walk of seed %d with %s passes %d steps under KVM on Linux %s",
 		s.seed, cmp.Or(s.with, "its own settings"), s.walk, s.head.version)
+	if slices.Contains(with, "kernel-net") { // the module is loaded when an agent first opens its device
+		if err := s.head.do(ctx, "test -d /sys/module/vhost_net"); err != nil {
+			return fmt.Errorf("no guest has used vhost-net: %w", err)
+		}
+		s.show("its guests use vhost-net")
+	}
 	return nil
 }
 
