@@ -112,6 +112,9 @@ func (m *ownMemory) checkpoint(beforeCut, afterCut func()) error {
 	c, err := m.Snapshot(longPatience, nil)
 	check(m.t, err)
 	defer func() { check(m.t, c.Close()) }()
+	if m.relay != nil { // missing pages must fault in a system call; see fill
+		check(m.t, memoryFile(m.t, m.mem).Close())
+	}
 	want := bytes.Clone(m.mem)
 	afterCut()
 	src, err := c.Source("ram0")
