@@ -130,8 +130,8 @@ func (c *Card) Leave() error {
 // Close leaves the kernel's forwarding as it is.
 func (c *Card) Close() error { return c.files.Close() }
 
-// ReadSent returns the frames of the side tap's next packet, or none if it is empty. They are valid until the next call.
-// If they are copied, the kernel has forwarded them, and they are only for a trace.
+// ReadSent returns the frames of the side tap's next packet, or none if it is empty. They are valid until the next
+// call. If they are copied, the kernel has forwarded them, and they are only for a trace.
 func (c *Card) ReadSent() (frames [][]byte, copied bool, err error) {
 	const source = len(MAC{})
 	for frames, err = c.Side.read(); len(frames) > 0 && isSentinel(frames[0]); { // from a guest that bridges two cards

@@ -2,7 +2,7 @@ package kernelnet
 
 import "context"
 
-// Only one goroutine at a time may call ReadHeld, Recount, TryOpen and ForceOpen of a card.
+// Only one goroutine at a time may call ReadHeld, Recount, TryOpen, ForceOpen and ReadOvertaken of a card.
 
 // Divert closes the card's gate. It does not wait.
 func (c *Card) Divert() {
@@ -48,8 +48,8 @@ func (c *Card) ReadHeld() ([][]byte, error) {
 // Behind reports whether the gate has counted other packets than ReadHeld has returned.
 func (c *Card) Behind() bool { return c.slot.load(cardGate)&^gateWanted != 0 }
 
-// Recount gives up the packets that the gate has counted if they are not in the hold tap, and returns their number. That
-// tap was full, or has ended with an earlier process.
+// Recount gives up the packets that the gate has counted if they are not in the hold tap, and returns their number.
+// That tap was full, or has ended with an earlier process.
 func (c *Card) Recount() (lost uint64, err error) {
 	c.Divert()
 	counted := c.slot.load(cardGate) &^ gateWanted
@@ -68,21 +68,27 @@ func (c *Card) Recount() (lost uint64, err error) {
 // Preconditions: all frames that ReadHeld has returned are in the guest's tap.
 func (c *Card) TryOpen() bool { return c.slot.exchange(cardGate, gateWanted, 0) || !c.Diverted() }
 
-// ForceOpen opens the gate in any case. It does not wait. The caller must then call the result, which passes on the
-// frames that are left in the hold tap. Later ones may have overtaken them.
-func (c *Card) ForceOpen() (rest func(take func(frames [][]byte)) error) {
-	c.slot.store(cardGate, 0)
-	return func(take func([][]byte)) error {
-		if err := c.tools.settle(); err != nil {
-			return err
+// ForceOpen opens the gate in any case, and does not wait. The caller must pass the number of packets that it had
+// counted to ReadOvertaken.
+func (c *Card) ForceOpen() (counted uint64) {
+	for {
+		if gate := c.slot.load(cardGate); c.slot.exchange(cardGate, gate, 0) {
+			return uint64(max(gate/gatePacket, 0))
 		}
-		for range Depth { // the gate may have closed again
-			frames, err := c.Hold.read()
-			if len(frames) == 0 {
-				return err
-			}
-			take(frames)
-		}
-		return nil
 	}
+}
+
+// ReadOvertaken passes on those packets, and returns how many of them the hold tap has dropped.
+func (c *Card) ReadOvertaken(counted uint64, take func(frames [][]byte)) (lost uint64, _ error) {
+	if err := c.tools.settle(); err != nil {
+		return 0, err
+	}
+	for ; counted > 0; counted-- {
+		frames, err := c.Hold.read()
+		if len(frames) == 0 {
+			return counted, err
+		}
+		take(frames)
+	}
+	return 0, nil
 }

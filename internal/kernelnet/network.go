@@ -80,12 +80,12 @@ func (n *Network) Sent(node string) uint64 {
 	return 0
 }
 
-// QuietTime is how long Flush waits for missing frames while none arrives. The markers have crossed the wire by then, so
-// it has to cover only the differences between its queues.
+// QuietTime is how long Flush waits for missing frames while none arrives. The markers have crossed the wire by then,
+// so it has to cover only the differences between its queues.
 const QuietTime = 20 * time.Millisecond
 
-// Flush waits until the frames that peers have sent have reached the gates, and returns how many have not since the last
-// call. sent has the peers' results of Sent.
+// Flush waits until the frames that peers have sent have reached the gates, and returns how many have not since the
+// last call. sent has the peers' results of Sent.
 //
 // A frame that was given up may have been only late, and would then make up for one that is in flight now. So as long
 // as any is missing, each call waits for QuietTime.
@@ -103,7 +103,7 @@ func (n *Network) Flush(ctx context.Context, sent map[string]uint64) (missing ui
 		all, whole := int64(0), true
 		for peer, frames := range want {
 			got := peer.load(peerReceived)
-			all, whole = all+got, whole && got == frames && peer.load(peerForgiven) >= 0
+			all, whole = all+got, whole && got == frames
 		}
 		// While this process had no processor, the kernel's threads may have had none either.
 		quiet, polled = quiet+min(time.Since(polled), 2*maxPoll), time.Now()
@@ -116,9 +116,11 @@ func (n *Network) Flush(ctx context.Context, sent map[string]uint64) (missing ui
 		return 0, err
 	}
 	for peer, frames := range want {
-		change := frames - peer.load(peerReceived) - peer.load(peerForgiven)
-		peer.add(peerForgiven, change)
-		missing += uint64(max(change, 0))
+		// More arrive than a peer has counted if it has abandoned the cut.
+		if lacking := frames - peer.load(peerReceived); lacking >= 0 {
+			missing += uint64(max(lacking-peer.load(peerForgiven), 0))
+			peer.store(peerForgiven, lacking)
+		}
 	}
 	return missing, nil
 }

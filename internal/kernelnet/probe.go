@@ -16,7 +16,8 @@ func Probe() (err error) {
 	defer func() { err = errors.Join(err, s.Close()) }()
 	loopback := Underlay{Interface: "lo", Address: netip.AddrFrom4([4]byte{127, 0, 0, 1}), Port: DefaultPort}
 	plan := Plan{Network: "probe", Underlay: loopback}
-	if err := s.Do(func() error { return errors.Join(s.Build(context.Background(), plan), loopback.Guard()) }); err != nil {
+	build := func() error { return errors.Join(s.Build(context.Background(), plan), loopback.Guard()) }
+	if err := s.Do(build); err != nil {
 		return err
 	}
 	tap, err := s.NewTap(2)

@@ -149,7 +149,8 @@ func (s *Space) newTap(name string, queues int) (tap Tap, err error) {
 	if err != nil {
 		return tap, err
 	}
-	err = errors.Join(s.netlink.LinkSetTxQLen(device, Depth), s.netlink.LinkSetMTU(device, largestMTU), s.dropQdisc(device))
+	err = errors.Join(s.netlink.LinkSetTxQLen(device, Depth), s.netlink.LinkSetMTU(device, largestMTU),
+		s.dropQdisc(device))
 	if err != nil {
 		return tap, fmt.Errorf("set up tap %s: %w", name, err)
 	}

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// table is the map of slots in this process's memory, so that a cut needs no system call for its numbers. It is unmapped
-// when it becomes unreachable, so a late call cannot fault.
+// table is the map of slots in this process's memory, so that a cut needs no system call for its numbers. It is
+// unmapped when it becomes unreachable, so a late call cannot fault.
 type table struct{ words []atomic.Int64 }
 
 func mapTable(slots *ebpf.Map) (*table, error) {

@@ -12,9 +12,9 @@ import (
 	"fermata/nodeagent/fabric/link"
 )
 
-// flush closes the channels of a cut on the networks with the transport kernel. Their frames have no colour, and markers
-// may overtake them. So a node sends counts before its markers, waits for as many frames as its peers have counted, and
-// then says that it is ready. No guest may send again before all its node's peers have said so.
+// flush closes the channels of a cut on the networks with the transport kernel. Their frames have no colour, and
+// markers may overtake them. So a node sends counts before its markers, waits for as many frames as its peers have
+// counted, and then says that it is ready. No guest may send again before all its node's peers have said so.
 type flush struct {
 	cancel  context.CancelFunc
 	done    chan struct{}

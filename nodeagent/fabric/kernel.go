@@ -147,3 +147,13 @@ func (f *Fabric) Refill(cluster, guest string) error {
 	}
 	return err
 }
+
+// HasKernelNetworks reports whether any cluster has a network with the transport kernel on this node.
+func (f *Fabric) HasKernelNetworks() bool {
+	f.mu.Lock()
+	clusters := slices.Collect(maps.Values(f.clusters))
+	f.mu.Unlock()
+	return slices.ContainsFunc(clusters, func(c *cluster) bool {
+		return slices.ContainsFunc(c.allNetworks(), func(n *network) bool { return n.kernel.opened() != nil })
+	})
+}

@@ -167,3 +167,19 @@ func TestKernel_OnlyThePeerMaySend(t *testing.T) {
 	}
 	wantSameFrames(t, "delivered", b.receive(1), [][]byte{a.numbered(4)})
 }
+
+// Under vhost-net, QEMU discards the first frame that it gets while its guest is stopped.
+func TestKernel_AbandonedCutPlugsTheTap(t *testing.T) {
+	a, b := newKernelPair(t, 1)
+	discardOne := func() { _, _ = b.tap[0].Read(make([]byte, 2000)) }
+	b.gate()
+	var guest sync.WaitGroup
+	guest.Go(discardOne)
+	_, err := b.fabric.Drain(budget(t), kernelCluster, kernelGuest, testBudget)
+	must(t, err)
+	guest.Wait()
+	sent := a.sendNumbered(3)
+	b.fabric.Abandon()
+	discardOne()
+	wantSameFrames(t, "delivered", b.receive(len(sent)), sent)
+}

@@ -23,6 +23,14 @@ const (
 
 func (t *taps) divert() { t.card.Divert() }
 
+// reopen plugs the tap if a cut was abandoned, because the guest may still be stopped.
+func (t *taps) reopen() {
+	if t.drained.Swap(false) {
+		_ = t.card.Plug() // a full tap has lost a frame either way
+	}
+	t.review()
+}
+
 // review wakes pump. An error means that it is ending.
 func (t *taps) review() { _ = t.card.Hold.SetDeadline(time.Unix(1, 0)) }
 
@@ -55,7 +63,7 @@ func (t *taps) pump() error {
 // chase is one attempt to catch up with a card's senders.
 type chase struct {
 	packets int // taken so far
-	polls   int // in a row that found none
+	polls   int // in a row that have emptied the hold tap, while the gate counted more
 }
 
 // advance takes some packets, and decides how long pump waits for more.
@@ -63,11 +71,11 @@ func (t *taps) advance(c *chase) error {
 	t.taking.Lock()
 	defer t.taking.Unlock()
 	packets, err := t.take(batchSize)
-	if c.packets, c.polls = c.packets+packets, c.polls+1; packets > 0 {
+	if c.packets, c.polls = c.packets+packets, c.polls+1; packets == batchSize || !t.card.Behind() {
 		c.polls = 0
 	}
-	if err == nil && c.polls >= recountAfter && t.card.Behind() {
-		err = t.recount()
+	if err == nil && c.polls >= recountAfter {
+		c.polls, err = 0, t.recount()
 	}
 	if err != nil {
 		return err
@@ -75,12 +83,12 @@ func (t *taps) advance(c *chase) error {
 	p := t.port
 	p.mu.Lock()
 	var until time.Time
-	var rest func(func([][]byte)) error
+	var overtaken uint64
 	switch {
 	case !t.mayBypass() || !t.card.Diverted() || t.tryBypass():
 		*c = chase{}
 	case c.packets >= chaseLimit:
-		*c, rest = chase{}, t.card.ForceOpen()
+		*c, overtaken = chase{}, t.card.ForceOpen()
 		p.Counters.Reordered.Add(uint64(p.queue.Len()))
 		fallthrough
 	default:
@@ -88,18 +96,20 @@ func (t *taps) advance(c *chase) error {
 	}
 	err = t.card.Hold.SetDeadline(until) // under mu, or it could undo a review
 	p.mu.Unlock()
-	if rest == nil || err != nil {
+	if overtaken == 0 || err != nil {
 		return err
 	}
-	return rest(func(frames [][]byte) {
+	lost, err := t.card.ReadOvertaken(overtaken, func(frames [][]byte) {
 		p.Counters.Reordered.Add(uint64(len(frames)))
 		t.admit(frames)
 	})
+	t.noteLost(lost)
+	return err
 }
 
 // take passes up to limit packets from the hold tap to the port.
 //
-// Preconditions: taking is held. The same holds for admit and recount.
+// Preconditions: taking is held. The same holds for admit, recount and noteLost.
 func (t *taps) take(limit int) (packets int, _ error) {
 	for ; packets < limit; packets++ {
 		frames, err := t.card.ReadHeld()
@@ -142,9 +152,13 @@ func (t *taps) lose(fr frame.Frame) {
 
 func (t *taps) recount() error {
 	lost, err := t.card.Recount()
-	t.lost += lost
-	t.port.Counters.Tap.Add(lost)
+	t.noteLost(lost)
 	return err
+}
+
+func (t *taps) noteLost(packets uint64) {
+	t.lost += packets
+	t.port.Counters.Tap.Add(packets)
 }
 
 // Seal completes the record of a card with taps: it takes in all frames that the kernel has diverted, and gives later
@@ -174,8 +188,8 @@ func (p *Port) Seal(ctx context.Context, epoch uint64) (lost uint64, err error) 
 }
 
 // Refill moves the queue of a gated card with taps into the guest's tap, and lets frames bypass the port from now on if
-// all have fitted. So the port need not catch up with senders that run again. It does nothing for other cards, or unless
-// epoch is that of the open cut, or 0 while none is open.
+// all have fitted. So the port need not catch up with senders that run again. It does nothing for other cards, or
+// unless epoch is that of the open cut, or 0 while none is open.
 //
 // Preconditions: the guest will run before it is cut again.
 func (p *Port) Refill(epoch uint64) error {
@@ -189,6 +203,7 @@ func (p *Port) Refill(epoch uint64) error {
 	defer p.mu.Unlock()
 	for round := 0; round < refillRounds && p.checkGated() == nil && p.cfg.Cut.Epoch.Load() == epoch; round++ {
 		if round == 0 {
+			t.drained.Store(false)
 			if err := t.card.Plug(); err != nil && !isFull(err) {
 				return err
 			}

@@ -67,7 +67,7 @@ func (p *Port) Ungate() {
 		p.phase = open
 	}
 	p.endStopping()
-	p.medium.review()
+	p.medium.reopen()
 	p.stalled = false // give the guest its full StallTime for the queued frames
 	p.settled.Broadcast()
 	p.room.Raise()

@@ -30,8 +30,10 @@ type medium interface {
 	handOver(s *State) error
 
 	// divert makes all frames for the guest come to the port, until that is open and idle. review says that it may be
-	// by now. count adds the frames that did not come to the port. For all three, Port.mu must be held.
+	// by now, and reopen that it was ungated. count adds the frames that did not come to the port. For all of these,
+	// Port.mu must be held.
 	divert()
+	reopen()
 	review()
 	count(s *Stats)
 }
@@ -61,5 +63,6 @@ func (s sockets) handOver(state *State) error {
 }
 
 func (sockets) divert()      {}
+func (sockets) reopen()      {}
 func (sockets) review()      {}
 func (sockets) count(*Stats) {}

@@ -24,6 +24,7 @@ type taps struct {
 
 	sendDeadline atomic.Pointer[time.Time]
 	stopped      atomic.Bool // stopReading was called
+	drained      atomic.Bool // the tap has had no plug since a drain
 
 	taking sync.Mutex // held while diverted frames are between the hold tap and the port; taken before Port.mu
 	colour uint64     // of diverted frames: the epoch of the last Seal; guarded by taking
@@ -66,7 +67,7 @@ func oneIf(unread bool, err error) (int, error) {
 }
 
 func (t *taps) unwatch() error { return nil }
-func (t *taps) close() error   { return t.card.Close() }
+func (t *taps) close() error   { return errors.Join(t.setSendDeadline(time.Time{}), t.card.Close()) }
 
 func (t *taps) read() {
 	var both sync.WaitGroup
@@ -123,6 +124,7 @@ func (t *taps) stopReading() error {
 func (t *taps) drain(ctx context.Context) error {
 	t.card.Divert() // Refill may have let frames pass since the port was gated
 	err := t.card.Drain(ctx)
+	t.drained.Store(err == nil)
 	if err != nil && ctx.Err() != nil {
 		return fmt.Errorf("%w: %w", ErrUndrained, err)
 	}
