@@ -55,7 +55,7 @@ func (c *Client) upgrade(ctx context.Context, socket string) (*clientSession, er
 	if err := con.checkPeer(); err != nil {
 		return nil, err
 	}
-	r := request{Op: opHandOver, Version: stateVersion, Settings: c.cfg.Settings, Command: c.cfg.Command, Faults: true}
+	r := request{Op: opHandOver, Version: stateVersion, Settings: c.cfg.Settings, Command: c.cfg.Command, Faults: true, Taps: true}
 	answer, _, err := exchange(asking, con, r, nil)
 	switch {
 	case isGone(err): // perhaps only for a handover that an earlier agent has asked for
@@ -127,6 +127,8 @@ func (s *Server) agree(r request) (frameBytes int64, err error) {
 		return 0, fmt.Errorf("its state has version %d, the successor reads version %d", stateVersion, r.Version)
 	case s.fabric == nil || s.settings.fixed() != r.Settings.fixed():
 		return 0, errOtherSettings
+	case !r.Taps && s.fabric.HasKernelNetworks():
+		return 0, errors.New("it has networks with the transport kernel, which the successor does not know")
 	case s.fabric.Used() > maxState/2:
 		return 0, fmt.Errorf("it holds %d bytes of frames, limit %d", s.fabric.Used(), maxState/2)
 	}

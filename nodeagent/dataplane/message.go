@@ -99,6 +99,7 @@ type request struct {
 	Settings Settings `json:"settings,omitzero"` // for a hello that begins a session, and for hand-over
 	Command  []string `json:"command,omitempty"` // for hand-over: see Config
 	Faults   bool     `json:"faults,omitempty"`  // for hand-over: the successor continues injected faults
+	Taps     bool     `json:"taps,omitempty"`    // for hand-over: it knows the transport kernel
 
 	Cluster string           `json:"cluster,omitempty"`
 	Network string           `json:"network,omitempty"`

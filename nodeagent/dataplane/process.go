@@ -79,6 +79,7 @@ func (c *Client) Connect(ctx context.Context) error {
 		if a, err = c.start(ctx, socket); err != nil {
 			return fmt.Errorf("start data plane: %w", explainLate(err, socket, "has not answered since it was started"))
 		}
+		c.otherBuild.Store(false)
 		c.cfg.Logger.Info("data plane started", "pid", a.pid, "incarnation", a.incarnation)
 	default:
 		return fmt.Errorf("connect to data plane at %s: %w", socket, explainLate(err, socket, "does not answer"))
