@@ -91,7 +91,7 @@ func explainTransport(err error, s *spec.Spec, nodes []*api.NodeInfo, on map[str
 // for good, and a recovery or the next attempt of a job may get other nodes. So they must suit all of the nodes,
 // unless each guest is bound to one. The notes name networks that keep the switch although some node offers more.
 func SettleTransports(s *spec.Spec, nodes []*api.NodeInfo, w Wishes) (changed bool, notes []string) {
-	bound := boundTo(s, w.On)
+	bound := boundTo(s, AsPinned(s, w.On).On) // a recovery moves the others
 	nodes = keep(nodes, func(n *api.NodeInfo) bool { return bound[""] || bound[n.GetName()] })
 	t := tunnelOf(s, keep(nodes, func(n *api.NodeInfo) bool { return w.Job == nil || n.Hosts(w.Job) }), w.On)
 	nodes = keep(nodes, func(n *api.NodeInfo) bool { return t.unsuited(s, n) == "" })

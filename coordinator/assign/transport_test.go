@@ -61,7 +61,7 @@ func TestSettleTransports(t *testing.T) {
 		{"transport: auto", nodes{wide, plain}, anywhere, "switch 32000 0", "node c has no"},
 		{"transport: auto", nodes{wide, plain}, assign.Wishes{Job: job}, "switch 32000 0", "node c has no"},
 		{"transport: auto", nodes{wide, narrow}, assign.Wishes{Job: job}, "kernel 1450 0", ""},
-		{"transport: auto", nodes{wide, plain}, bound, "kernel 8950 0", ""},
+		{"transport: auto", nodes{wide, plain}, bound, "switch 32000 0", "node c has no"},
 		{"transport: auto, uplink: office", nodes{narrow}, anywhere, "switch 1500 0", "at most 1450"},
 		{"transport: auto", nodes{wide, tunnelling("d", 1, 8950)}, anywhere, "switch 32000 0", "node d has port 1"},
 	} {
@@ -76,6 +76,12 @@ func TestSettleTransports(t *testing.T) {
 		if changed, _ := assign.SettleTransports(s, nodes{wide}, anywhere); changed {
 			t.Errorf("%s: a second start has changed it to %+v", c.keys, s.Networks[0])
 		}
+	}
+
+	pinned := networked(t, "transport: auto")
+	pinned.Guests[0].Node, pinned.Guests[1].Node = "a", "c"
+	if assign.SettleTransports(pinned, nodes{wide, plain}, bound); pinned.Networks[0].Transport != spec.TransportKernel {
+		t.Errorf("guests that stay on their node have the transport %s", pinned.Networks[0].Transport)
 	}
 
 	alone := networked(t, "transport: auto")
