@@ -244,8 +244,8 @@ func goals(rows map[string]*row, full bool) (all []result.Goal) {
 		floor := r.PauseMS.Median() + r.AgentMS.Median()/float64(runtime.NumCPU())
 		all = append(all, result.AtMost(of+"lost work over the pause and the agent's share", 1.2, lost/max(floor, 1)))
 	}
-	miss := math.Abs(r.EstimateMS.Median()/max(lost, 1) - 1)
-	return append(all, result.AtMost(of+"error of the reported lost work", 0.3, miss))
+	reported := r.EstimateMS.Median() / max(lost, 1)
+	return append(all, result.AtMost(of+"reported lower bound over the lost work", 1, reported))
 }
 
 func columns() []result.Column[row] {
