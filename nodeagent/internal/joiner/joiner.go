@@ -57,6 +57,11 @@ func Run(ctx context.Context, host *guest.Host) {
 		known = map[*guest.Guest]context.CancelFunc{}
 		for _, c := range host.Clusters() {
 			for _, g := range c.Guests() {
+				select {
+				case <-g.Machine.Exited(): // another process may get its PID
+					continue
+				default:
+				}
 				if known[g] = gone[g]; known[g] == nil {
 					known[g] = begin(ctx, &workers, c, g, host.Log)
 				}
