@@ -17,7 +17,7 @@ import (
 // beginCut starts the cut in the data plane. When the markers of all other members have arrived, it
 // calls marker for each member. It calls broken if they cannot arrive any more.
 func (s *session) beginCut(others []string, marker func(node string), broken func(error)) error {
-	if s.hasKernelCards() && s.options.Cut != round.CutBarrier {
+	if s.flushes = s.hasKernelCards(); s.flushes && s.options.Cut != round.CutBarrier {
 		return fault.New(fault.Invalid, "a network with the transport kernel needs a barrier cut")
 	}
 	if err := s.setFinishedAside(); err != nil {
@@ -76,7 +76,7 @@ func (s savedSession) recordChannels(ctx context.Context) (next recordedSession,
 	if err := failpoint.Inject(ctx, failpoint.AgentAfterCloseChannels); err != nil {
 		return next, err
 	}
-	if s.hasKernelCards() {
+	if s.flushes {
 		if s.framesMissing, err = s.node.Wire.Plane.AwaitFlush(ctx, s.cluster.Name, s.epoch); err != nil {
 			return next, wire.Fault(err)
 		}

@@ -55,6 +55,7 @@ type session struct {
 	referred []basefile.Known // base images to which the round may refer
 	disks    *overlap.Sample  // see worker
 
+	flushes       bool   // the cut includes networks with the transport kernel
 	framesMissing uint64 // see api.NodeImage
 }
 
