@@ -19,7 +19,9 @@ func headlines(kept results) (string, error) {
 	}
 	const writer, restarts = "order=random;vcpus=1;method=", "arm=checkpoints and restarts"
 	pause, lost := median("pause_ms"), median("lost_ms")
-	back := func(arm string) string { return figure("restart", "memory_mib=4096;arm="+arm, medianIn(1000, "values")) }
+	back := func(arm string) string {
+		return figure("restart", "memory_mib=4096;arm="+arm, medianIn(1000, "values"))
+	}
 	list := fmt.Sprintf(
 		`- A checkpoint pauses one idle guest for %s ms. Eight that exchange datagrams pause for %s ms each.
 - A guest with one vCPU that rewrites 512 MiB at random and at full speed loses %s ms of work to a checkpoint.
