@@ -91,6 +91,8 @@ func (m *fakeMachine) LeaveServer(context.Context, string) (bool, error) {
 
 func (m *fakeMachine) TAPName(string) (string, error) { return "", vmm.ErrUnknownNIC }
 
+func (m *fakeMachine) TAPFiles(string) ([]*os.File, error) { return nil, vmm.ErrUnknownNIC }
+
 func (m *fakeMachine) State() qemu.State {
 	return qemu.State{WatchdogPath: filepath.Join(m.dir, "guard.sock")}
 }
