@@ -18,8 +18,6 @@ const (
 	// turnLength is the duration of a stream if streams and round trips take turns. It is short, so that a checkpoint
 	// disturbs both.
 	turnLength = 200 * time.Millisecond
-	// plainShare divides the time for which plain QEMU is watched, because nothing happens to it meanwhile.
-	plainShare = 4
 	// busyGuests is the size of a cluster whose pause is measured.
 	busyGuests = 8
 )
@@ -80,7 +78,7 @@ func (b *bench) measureInterval(ctx context.Context, lab *labrun.Scratch, a arm,
 	if err != nil {
 		return err
 	}
-	begun, length, paused := time.Now(), b.every/plainShare, 0.0
+	begun, paused := time.Now(), 0.0
 	if !isPlain(a.network) {
 		if _, err := pauseMS(ctx, lab, nil); err != nil { // only the first checkpoint stores all memory
 			return err
@@ -88,13 +86,13 @@ func (b *bench) measureInterval(ctx context.Context, lab *labrun.Scratch, a arm,
 		if before, err = t.next(ctx); err != nil {
 			return err
 		}
-		begun, length = time.Now(), b.every
+		begun = time.Now()
 		if paused, err = pauseMS(ctx, lab, nil); err != nil {
 			return err
 		}
 		r.PauseMS = append(r.PauseMS, paused)
 	}
-	if err := wait.For(ctx, time.Until(begun.Add(length-turnLength))); err != nil {
+	if err := wait.For(ctx, time.Until(begun.Add(b.every-turnLength))); err != nil {
 		return err
 	}
 	after, err := t.next(ctx)

@@ -88,8 +88,8 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 // row holds the measurements of one arm.
 type row struct {
 	Arm         string        `json:"arm"`
-	MBPerS      result.Sample `json:"mb_per_s"`
-	RoundTripUS result.Sample `json:"round_trip_us"`
+	MBPerS      result.Sample `json:"mb_per_s,omitempty"`
+	RoundTripUS result.Sample `json:"round_trip_us,omitempty"`
 	MPIS        result.Sample `json:"mpi_s,omitempty"` // four guests, without the start of the ranks
 	// PlaneSPerGB is the processor time of both data planes for the streams of bare guests, once for each round.
 	PlaneSPerGB result.Sample `json:"data_plane_s_per_gb,omitempty"`
