@@ -79,13 +79,14 @@ func (n NIC) queueProperties() string {
 // types turn them on (hw_compat_8_1 and hw_compat_10_1 in hw/core/machine.c).
 func (c Config) onlyTCPOffloads() string {
 	var major, minor int
-	_, _ = fmt.Sscanf(c.Machine[strings.LastIndex(c.Machine, "-")+1:], "%d.%d", &major, &minor)
+	number, rhel := strings.CutPrefix(c.Machine[strings.LastIndex(c.Machine, "-")+1:], "rhel")
+	_, _ = fmt.Sscanf(number, "%d.%d", &major, &minor)
 	since := func(version ...int) bool { return slices.Compare([]int{major, minor}, version) >= 0 }
 	off := ",host_ufo=off,guest_ufo=off"
-	if since(8, 2) {
+	if since(9, 4) || !rhel && since(8, 2) { // RHEL 9.4 has QEMU 8.2
 		off += ",host_uso=off,guest_uso4=off,guest_uso6=off"
 	}
-	if since(10, 2) {
+	if !rhel && since(10, 2) {
 		off += ",host_tunnel=off,host_tunnel_csum=off,guest_tunnel=off,guest_tunnel_csum=off"
 	}
 	return off
