@@ -16,6 +16,7 @@ const (
 	skbProtocol    field = 16
 	skbTagged      field = 20
 	skbPriority    field = 32
+	skbIngress     field = 36
 	skbSegments    field = 164
 	skbSegmentSize field = 176
 

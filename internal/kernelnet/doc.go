@@ -20,7 +20,8 @@
 //
 // A gate is one number. Its lowest bit says that the switch wants the card's packets, and the others count the packets
 // that were diverted and that the switch has not read yet. Packets pass only while it is zero. So the switch opens a
-// gate by exchanging 1 for 0, and no packet can overtake a diverted one.
+// gate by exchanging 1 for 0, and no packet can overtake a diverted one. A Sluice is such a gate for a
+// card on a site's bridge, which has nothing else of this package.
 //
 // # Who can send
 //

@@ -31,7 +31,7 @@ func (c *Card) Drain(ctx context.Context) error {
 	if err := c.Settle(); err != nil {
 		return err
 	}
-	return c.drain(ctx)
+	return c.tap.drain(ctx, c.Plug)
 }
 
 // ReadHeld returns the frames of the next diverted packet, or none if the hold tap is empty. They are valid until the

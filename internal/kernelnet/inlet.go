@@ -121,15 +121,15 @@ func (in inlet) Plug() error {
 
 // drain waits until all frames that were in the tap are in the guest's memory. An empty tap does not prove that: QEMU
 // may hold one, and vhost-net 64. But they take more only when they hold none, so the tap must become empty twice.
-func (in inlet) drain(ctx context.Context) error {
+func (t Tap) drain(ctx context.Context, plug func() error) error {
 	empty := func() (bool, error) {
-		unread, err := in.tap.Unread()
+		unread, err := t.Unread()
 		return !unread, err
 	}
 	if err := wait.Backoff(ctx, minPoll, maxPoll, empty); err != nil {
 		return err
 	}
-	if err := in.Plug(); err != nil {
+	if err := plug(); err != nil {
 		return err
 	}
 	return wait.Backoff(ctx, minPoll, maxPoll, empty)

@@ -81,15 +81,19 @@ func newMaps(peers, peerCards int) (m maps, err error) {
 		MaxEntries: uint32(peerCards + maxCards), Flags: unix.BPF_F_NO_PREALLOC,
 	})
 	if err == nil {
-		m.slots, err = ebpf.NewMap(&ebpf.MapSpec{
-			Name: slotsName, Type: ebpf.Array, KeySize: 4, ValueSize: slotBytes,
-			MaxEntries: uint32(1 + peers + maxCards), Flags: unix.BPF_F_MMAPABLE,
-		})
+		m.slots, err = newSlots(1 + peers + maxCards)
 	}
 	if err != nil {
 		return maps{}, errors.Join(fmt.Errorf("make a BPF map: %w", err), m.close())
 	}
 	return m, nil
+}
+
+func newSlots(count int) (*ebpf.Map, error) {
+	return ebpf.NewMap(&ebpf.MapSpec{
+		Name: slotsName, Type: ebpf.Array, KeySize: 4, ValueSize: slotBytes,
+		MaxEntries: uint32(count), Flags: unix.BPF_F_MMAPABLE,
+	})
 }
 
 // findMaps returns the maps of the program at a VXLAN device.

@@ -6,6 +6,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"fermata/internal/offload"
@@ -23,7 +24,8 @@ type Outlet struct {
 }
 
 // newOutlet makes a tap that takes long packets whole, so that it gives one for each that a program has counted.
-func (s *Space) newOutlet(name string) (*Outlet, error) {
+// The device goes up after the steps that prepare it.
+func (s *Space) newOutlet(name string, prepare ...func(netlink.Link) error) (*Outlet, error) {
 	tap, err := s.newTap(name, 1)
 	if err != nil {
 		return nil, err
@@ -33,12 +35,15 @@ func (s *Space) newOutlet(name string) (*Outlet, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("set the offloads of a tap: %w", err), tap.Close())
 	}
-	return s.outletOf(tap[0])
+	return s.outletOf(tap[0], prepare...)
 }
 
 // outletOf takes ownership of the file, even if it fails.
-func (s *Space) outletOf(file *os.File) (*Outlet, error) {
+func (s *Space) outletOf(file *os.File, prepare ...func(netlink.Link) error) (*Outlet, error) {
 	device, err := s.device(file)
+	for i := 0; i < len(prepare) && err == nil; i++ {
+		err = prepare[i](device)
+	}
 	if err == nil {
 		err = s.netlink.LinkSetUp(device)
 	}
@@ -68,15 +73,24 @@ func (o *Outlet) Await() error {
 func (o *Outlet) SetDeadline(t time.Time) error { return o.file.SetReadDeadline(t) }
 
 // read returns the frames of the next packet, or none if there is no packet. They are valid until the next call.
-func (o *Outlet) read() (frames [][]byte, err error) {
+func (o *Outlet) read() ([][]byte, error) {
+	packet, err := o.readPacket()
+	if len(packet) == 0 {
+		return nil, err
+	}
+	return o.splitter.Split(packet, offload.HeaderBytes), nil
+}
+
+// readPacket is read for the packet itself, with its header.
+func (o *Outlet) readPacket() (packet []byte, err error) {
 	err = rawfd.With(o.file, func(fd int) error {
 		n, err := unix.Read(fd, o.buffer)
 		if err == nil {
-			frames = o.splitter.Split(o.buffer[:n], offload.HeaderBytes)
+			packet = o.buffer[:n]
 		} else if !errors.Is(err, unix.EAGAIN) {
 			return fmt.Errorf("read a tap: %w", err)
 		}
 		return nil
 	})
-	return frames, err
+	return packet, err
 }

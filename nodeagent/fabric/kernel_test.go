@@ -62,8 +62,8 @@ func TestKernel_CutTakesBackAndRefillsMoreThanATapHolds(t *testing.T) {
 	recorded, _ := cutKernelPair(a, b, 2, sendMany)
 	wantSameFrames(t, "recorded", recorded, sent)
 	wantSameFrames(t, "delivered", b.receive(len(sent)), sent)
-	if b.awaitBypass(); b.stats().Dropped.Total() != 0 {
-		t.Errorf("dropped: %+v", b.stats().Dropped)
+	if b.awaitBypass(); b.stats().Dropped.Total()+b.stats().Reordered != 0 {
+		t.Errorf("dropped: %+v, reordered: %d", b.stats().Dropped, b.stats().Reordered)
 	}
 }
 
@@ -182,4 +182,19 @@ func TestKernel_AbandonedCutPlugsTheTap(t *testing.T) {
 	b.fabric.Abandon()
 	discardOne()
 	wantSameFrames(t, "delivered", b.receive(len(sent)), sent)
+}
+
+// The guest of an abandoned cut may have run, and read some of its frames, while the others were taken back.
+func TestKernel_AbandonedCutCountsWhatItHasTakenBack(t *testing.T) {
+	a, b := newKernelPair(t, 1)
+	before := b.stats().Sent
+	sent := a.sendNumbered(3)
+	awaitTrue(t, "they arrive", func() bool { return b.stats().Sent == before+3 })
+	must(t, b.fabric.BeginCut(kernelCluster, 2, []string{a.name, b.name}, testBudget))
+	b.gate()
+	must(t, b.fabric.PassCut(budget(t), kernelCluster, 2, kernelGuest))
+	b.fabric.Abandon()
+	if wantSameFrames(t, "delivered", b.receive(len(sent)), sent); b.stats().Reordered != 3 {
+		t.Errorf("%d frames may have been overtaken, want 3", b.stats().Reordered)
+	}
 }

@@ -8,7 +8,6 @@ import (
 	"fermata/nodeagent/fabric"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/wire"
-	"fermata/protocol/api"
 	"fermata/protocol/failpoint"
 	"fermata/protocol/fault"
 	"fermata/protocol/round"
@@ -113,13 +112,4 @@ func (s savedSession) recordChannels(ctx context.Context) (next recordedSession,
 // hasKernelCards also counts guests that have powered off, because the data plane may still have their networks.
 func (s *session) hasKernelCards() bool {
 	return slices.ContainsFunc(s.cluster.All(), func(g *guest.Guest) bool { return len(wire.KernelCards(g.Spec)) > 0 })
-}
-
-// countLostFrames reports the frames that were lost outside the switch.
-func (s *session) countLostFrames(image *api.NodeImage) {
-	image.FramesMissing = s.framesMissing
-	dropped := s.node.Wire.DroppedByTaps(s.cluster)
-	for _, g := range s.guests {
-		g.report.BypassDropped = max(dropped[g.Spec.Name], g.dropped) - g.dropped
-	}
 }

@@ -33,7 +33,13 @@ func (s preparedSession) gateAndDrain(ctx context.Context) (next drainedSession,
 	if err := s.each(ctx, "drain", s.drain); err != nil {
 		return next, err
 	}
-	return drainedSession(s), s.each(ctx, "protect", s.rearm)
+	if err := s.each(ctx, "drain", s.shutSlowSluices); err != nil {
+		return next, err
+	}
+	if err := s.each(ctx, "protect", s.rearm); err != nil {
+		return next, err
+	}
+	return drainedSession(s), s.each(ctx, "drain", s.shutSluices)
 }
 
 // stopGuests pauses all guests in a barrier cut.
@@ -100,7 +106,9 @@ func (s *session) cutGuest(ctx context.Context, g *guestCut, turns *semaphore.We
 	if err := s.drained(ctx, g, undrained, err); err != nil {
 		return err
 	}
-	for _, step := range []func(context.Context, *guestCut) error{s.rearm, s.stop, s.save} {
+	for _, step := range []func(context.Context, *guestCut) error{
+		s.shutSlowSluices, s.rearm, s.shutSluices, s.stop, s.save,
+	} {
 		if err := step(ctx, g); err != nil {
 			return err
 		}
@@ -226,6 +234,10 @@ func (s *session) stop(ctx context.Context, g *guestCut) error {
 		return err
 	}
 	g.report.StoppedUnixNs = g.times.begin(stepReclaim).UnixNano()
+	s.openSluices(g)
+	if err := awaitLastRead(ctx, g); err != nil {
+		return err
+	}
 	if len(g.NICs) > 0 {
 		if err := s.node.Wire.Plane.PassCut(ctx, s.cluster.Name, s.epoch, g.Spec.Name); err != nil {
 			return wire.Fault(err)
@@ -233,6 +245,20 @@ func (s *session) stop(ctx context.Context, g *guestCut) error {
 	}
 	g.times.begin(s.between)
 	return failpoint.Inject(ctx, failpoint.AgentAfterStop)
+}
+
+// awaitLastRead returns when a stopped QEMU has read the one frame of each tap that it still takes. That happens in the
+// next turn of its main loop, which may also answer one command, but not two.
+func awaitLastRead(ctx context.Context, g *guestCut) error {
+	if g.report.UndrainedNics == 0 || len(wire.KernelCards(g.Spec)) == 0 {
+		return nil
+	}
+	for range 2 {
+		if _, err := g.Machine.Status(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // watchdogSlack is how long the watchdog waits after the agent's own deadline, so that it only acts

@@ -54,7 +54,6 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	}
 	w.session = s
 	s.haste, s.thaw = sentry.Hurry(r.cluster.Dirs()...), sentry.Thaw(r.cluster.Dirs()...)
-	dropped := r.node.Wire.DroppedByTaps(r.cluster)
 	for _, g := range r.cluster.Guests() {
 		if err := r.node.Host.RefuseStopped(ctx, r.cluster, g); err != nil {
 			return next, err
@@ -62,8 +61,15 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		if err := g.Machine.ReadySave(ctx); err != nil {
 			return next, fmt.Errorf("guest %s: %w", g.Spec.Name, guest.MachineFault(err))
 		}
-		s.guests = append(s.guests, &guestCut{Guest: g, dropped: dropped[g.Spec.Name], report: &api.GuestReport{Name: g.Spec.Name, Node: r.node.Host.Node}})
+		cut := &guestCut{Guest: g, report: &api.GuestReport{Name: g.Spec.Name, Node: r.node.Host.Node}}
+		if cut.sluices, err = w.sluices.of(g); err != nil {
+			cut.report.BypassUncounted = true
+			r.node.Host.Log.Warn("a card on a bridge may lose a frame",
+				"cluster", g.Cluster, "guest", g.Spec.Name, "error", err)
+		}
+		s.guests = append(s.guests, cut)
 	}
+	s.drops = s.readDrops()
 	if err := s.refuseStay(); err != nil {
 		return next, err
 	}

@@ -53,6 +53,7 @@ func (s *session) resume(ctx context.Context) error {
 }
 
 func (s *session) resumeGuest(ctx context.Context, g *guestCut) error {
+	s.abandonSluices(ctx, g)
 	if g.phase == runs { // a fault may have closed its ingress since
 		g.admitFaults()
 		g.Hooks.After()

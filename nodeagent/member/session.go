@@ -55,15 +55,16 @@ type session struct {
 	referred []basefile.Known // base images to which the round may refer
 	disks    *overlap.Sample  // see worker
 
-	flushes       bool   // the cut includes networks with the transport kernel
-	framesMissing uint64 // see api.NodeImage
+	flushes       bool     // the cut includes networks with the transport kernel
+	framesMissing uint64   // see api.NodeImage
+	drops         tapDrops // before the round
 }
 
 // guestCut is the state of one guest in the session.
 type guestCut struct {
 	*guest.Guest
 	report  *api.GuestReport
-	dropped uint64 // frames that its NICs on bridges had dropped before the round
+	sluices sluices // the worker's
 
 	phase guestPhase
 	kept  bool // it has stayed paused beyond a complete cut, so its image and report no longer depend on how that ends

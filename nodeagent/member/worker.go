@@ -37,6 +37,7 @@ type worker struct {
 
 	usage       map[string]usage // of each guest, when its last image was stored
 	storedBases map[repository.Ref]storedBase
+	sluices     sluices
 	leftOut     bool      // the data plane may lack some peers; see leaveOutLost
 	idle        time.Time // when the last observed action ended
 
@@ -54,7 +55,7 @@ func newWorker(r *Rounds) *worker {
 	source := n.Tier.Source(name)
 	return &worker{
 		rounds: r, wake: make(chan struct{}, 1), renewals: make(chan struct{}, 1), source: source,
-		storedBases: map[repository.Ref]storedBase{}, usage: map[string]usage{},
+		storedBases: map[repository.Ref]storedBase{}, usage: map[string]usage{}, sluices: sluices{},
 		chain: &pages.Chain{
 			Cluster: name, Node: n.Host.Node, Tier: source, Open: n.Storage.Within,
 			InTier:  func(epoch uint64) bool { return n.Tier.Holds(name, epoch) },
@@ -113,6 +114,7 @@ func (w *worker) run(ctx context.Context) {
 				}
 				w.chain.Close()
 				w.source.Close()
+				w.sluices.close()
 				w.awaitHooks()
 				return
 			}

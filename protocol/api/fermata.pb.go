@@ -6706,7 +6706,7 @@ type NICStatus struct {
 	Address         string                 `protobuf:"bytes,13,opt,name=address,proto3" json:"address,omitempty"`                                                                              // that the gateway of its network gives it; empty: the network has none
 	Refusals        map[string]uint64      `protobuf:"bytes,14,rep,name=refusals,proto3" json:"refusals,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by that gateway since its start, by reason; empty if there are none
 	Kernel          bool                   `protobuf:"varint,15,opt,name=kernel,proto3" json:"kernel,omitempty"`                                                                               // its network has the transport kernel
-	FramesReordered uint64                 `protobuf:"varint,16,opt,name=frames_reordered,json=framesReordered,proto3" json:"frames_reordered,omitempty"`                                      // that later ones may have overtaken when the card returned to the kernel's path
+	FramesReordered uint64                 `protobuf:"varint,16,opt,name=frames_reordered,json=framesReordered,proto3" json:"frames_reordered,omitempty"`                                      // that later ones may have overtaken after an aborted cut or a fault
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -7248,13 +7248,14 @@ type GuestReport struct {
 	BuiltOnRestore    bool          `protobuf:"varint,41,opt,name=built_on_restore,json=builtOnRestore,proto3" json:"built_on_restore,omitempty"` // only the memory that was written since the guest's restore was read
 	// lost_us is a lower bound of the time that the checkpoint has taken from each vCPU: the pause, waiting
 	// for write faults and for processors of the node, and faults in the node's kernel. 0: not estimated.
-	LostUs        uint64 `protobuf:"varint,50,opt,name=lost_us,json=lostUs,proto3" json:"lost_us,omitempty"`
-	FaultWaitUs   uint64 `protobuf:"varint,51,opt,name=fault_wait_us,json=faultWaitUs,proto3" json:"fault_wait_us,omitempty"`  // part of lost_us: waiting for write faults
-	AheadBytes    uint64 `protobuf:"varint,52,opt,name=ahead_bytes,json=aheadBytes,proto3" json:"ahead_bytes,omitempty"`       // part of taken_bytes: memory that was stored before the cut
-	SpilledBytes  uint64 `protobuf:"varint,53,opt,name=spilled_bytes,json=spilledBytes,proto3" json:"spilled_bytes,omitempty"` // live: old contents of overwritten pages that went to the node's disk
-	RestartNeeds  string `protobuf:"bytes,54,opt,name=restart_needs,json=restartNeeds,proto3" json:"restart_needs,omitempty"`  // the base images that its node could not find; see PrepareRoundRequest.last_chance
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LostUs          uint64 `protobuf:"varint,50,opt,name=lost_us,json=lostUs,proto3" json:"lost_us,omitempty"`
+	FaultWaitUs     uint64 `protobuf:"varint,51,opt,name=fault_wait_us,json=faultWaitUs,proto3" json:"fault_wait_us,omitempty"`           // part of lost_us: waiting for write faults
+	AheadBytes      uint64 `protobuf:"varint,52,opt,name=ahead_bytes,json=aheadBytes,proto3" json:"ahead_bytes,omitempty"`                // part of taken_bytes: memory that was stored before the cut
+	SpilledBytes    uint64 `protobuf:"varint,53,opt,name=spilled_bytes,json=spilledBytes,proto3" json:"spilled_bytes,omitempty"`          // live: old contents of overwritten pages that went to the node's disk
+	RestartNeeds    string `protobuf:"bytes,54,opt,name=restart_needs,json=restartNeeds,proto3" json:"restart_needs,omitempty"`           // the base images that its node could not find; see PrepareRoundRequest.last_chance
+	BypassUncounted bool   `protobuf:"varint,55,opt,name=bypass_uncounted,json=bypassUncounted,proto3" json:"bypass_uncounted,omitempty"` // bypass_dropped may be too low; the agent's log says why
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *GuestReport) Reset() {
@@ -7607,6 +7608,13 @@ func (x *GuestReport) GetRestartNeeds() string {
 		return x.RestartNeeds
 	}
 	return ""
+}
+
+func (x *GuestReport) GetBypassUncounted() bool {
+	if x != nil {
+		return x.BypassUncounted
+	}
+	return false
 }
 
 // DiskReport describes a disk in a checkpoint.
@@ -14526,7 +14534,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\tspec_yaml\x18. \x01(\fR\bspecYaml\x12\x14\n" +
 	"\x05final\x18* \x01(\bR\x05final\x12\x1b\n" +
 	"\tnot_final\x18+ \x01(\tR\bnotFinal\x12\x18\n" +
-	"\astopped\x18, \x01(\bR\astopped\"\x96\f\n" +
+	"\astopped\x18, \x01(\bR\astopped\"\xc1\f\n" +
 	"\vGuestReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x19\n" +
@@ -14582,7 +14590,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\vahead_bytes\x184 \x01(\x04R\n" +
 	"aheadBytes\x12#\n" +
 	"\rspilled_bytes\x185 \x01(\x04R\fspilledBytes\x12#\n" +
-	"\rrestart_needs\x186 \x01(\tR\frestartNeeds\"\xa5\x01\n" +
+	"\rrestart_needs\x186 \x01(\tR\frestartNeeds\x12)\n" +
+	"\x10bypass_uncounted\x187 \x01(\bR\x0fbypassUncounted\"\xa5\x01\n" +
 	"\n" +
 	"DiskReport\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +

@@ -84,7 +84,8 @@ type GuestPart struct {
 	NonZeroBytes     uint64  `json:"non_zero_bytes"`
 	FramesRecorded   uint64  `json:"frames_recorded"`
 	UndrainedNICs    uint32  `json:"undrained_nics"`
-	DroppedOnBridges uint64  `json:"bypass_dropped"` // frames from bridges or the transport kernel that were dropped because the guest did not take them in time
+	DroppedOnBridges uint64  `json:"bypass_dropped"`             // frames from bridges or the transport kernel that were dropped because the guest did not take them in time
+	DropsUncounted   bool    `json:"bypass_uncounted,omitempty"` // bypass_dropped may be too low
 
 	ExcludedBytes uint64 `json:"confidential_bytes"` // excluded memory, which contains zeros after a restart
 
@@ -181,7 +182,8 @@ func ofGuestReport(m *api.GuestReport) GuestPart {
 		ChannelsMS: millis(m.GetChannelsUs()), ResumeMS: millis(m.GetResumeUs()),
 		RawBytes: m.GetRawBytes(), NonZeroBytes: m.GetNonZeroBytes(),
 		FramesRecorded: m.GetFramesRecorded(), UndrainedNICs: m.GetUndrainedNics(), DroppedOnBridges: m.GetBypassDropped(),
-		ExcludedBytes: m.GetExcludedBytes(), HookProblem: m.GetHookProblem(),
+		DropsUncounted: m.GetBypassUncounted(),
+		ExcludedBytes:  m.GetExcludedBytes(), HookProblem: m.GetHookProblem(),
 		LostMS: millis(m.GetLostUs()), FaultWaitMS: millis(m.GetFaultWaitUs()),
 		Mode: m.GetMode(), ModeReason: m.GetModeReason(),
 		Phases: Phases{
@@ -308,6 +310,9 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 	for _, g := range c.Guests {
 		if g.ExcludedBytes > 0 {
 			f.Add("guest "+g.Name, render.Bytes(g.ExcludedBytes)+" of memory excluded; contains zeros after a restart")
+		}
+		if g.DropsUncounted {
+			f.Add("guest "+g.Name, "its taps may have dropped frames that were not counted; see the log of its agent")
 		}
 		if g.ModeReason != "" {
 			f.Add("guest "+g.Name, "not captured live: "+g.ModeReason)

@@ -28,6 +28,7 @@ func (t *taps) reopen() {
 	if t.drained.Swap(false) {
 		_ = t.card.Plug() // a full tap has lost a frame either way
 	}
+	t.doubtTakenBack()
 	t.review()
 }
 
@@ -184,7 +185,10 @@ func (p *Port) Seal(ctx context.Context, epoch uint64) (lost uint64, err error) 
 		}
 	}
 	t.colour, lost, t.lost = max(t.colour, epoch), t.lost, 0
-	return lost, p.CheckGated() // a gate that has opened by itself may have let frames pass the record
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	t.takenBack = 0
+	return lost, p.checkGated() // a gate that has opened by itself may have let frames pass the record
 }
 
 // Refill moves the queue of a gated card with taps into the guest's tap, and lets frames bypass the port from now on if

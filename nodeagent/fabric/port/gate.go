@@ -125,7 +125,7 @@ func (p *Port) drain(ctx context.Context) error {
 // Reclaim takes back every frame that the guest has not read from its socket and puts them at
 // the front of the queue. It returns their number, which is 0 after a successful Drain.
 //
-// Preconditions: the port is gated, the guest is stopped.
+// Preconditions: the port is gated, the guest is stopped. With taps, its QEMU reads no more frames.
 func (p *Port) Reclaim() (int, error) {
 	n, err := p.reclaim()
 	if err != nil {

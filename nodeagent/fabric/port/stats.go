@@ -15,7 +15,7 @@ type Stats struct {
 	Reclaimed uint64 // taken back from a stopped guest
 	Injected  uint64 // injected at a restart
 	Spoofed   uint64 // came from the guest with the source address of another NIC; delivered, not learnt
-	Reordered uint64 // may have been overtaken when frames began to bypass the port again
+	Reordered uint64 // may have been overtaken when frames began to bypass the port again, or in an abandoned cut
 
 	Waiting      uint64 // frames queued now, or kept by an injected fault
 	WaitingBytes uint64 // memory of the queued frames

@@ -25,6 +25,9 @@ type taps struct {
 	sendDeadline atomic.Pointer[time.Time]
 	stopped      atomic.Bool // stopReading was called
 	drained      atomic.Bool // the tap has had no plug since a drain
+	// takenBack counts the frames that takeBack has returned in a cut that is not sealed yet. If that is abandoned, the
+	// guest may have been resumed meanwhile, and read later ones. Unlike a socket, a tap cannot tell. Guarded by Port.mu.
+	takenBack uint64
 
 	taking sync.Mutex // held while diverted frames are between the hold tap and the port; taken before Port.mu
 	colour uint64     // of diverted frames: the epoch of the last Seal; guarded by taking
@@ -140,12 +143,24 @@ func (t *taps) takeBack() (back []frame.Frame, err error) {
 	if unread, err := tap.Unread(); err != nil || !unread {
 		return nil, err
 	}
-	time.Sleep(reclaimSettle)
 	taken, err := tap.TakeBack()
 	for _, data := range taken {
 		back = append(back, frame.Frame{Data: data})
 	}
+	t.port.mu.Lock()
+	defer t.port.mu.Unlock()
+	if t.takenBack += uint64(len(back)); t.port.phase != gated {
+		t.doubtTakenBack()
+	}
 	return back, err
+}
+
+// doubtTakenBack counts those frames as reordered.
+//
+// Preconditions: Port.mu is held.
+func (t *taps) doubtTakenBack() {
+	t.port.Counters.Reordered.Add(t.takenBack)
+	t.takenBack = 0
 }
 
 func (t *taps) handOver(s *State) (err error) {
