@@ -357,7 +357,7 @@ func (a *Agent) serve(ctx context.Context, l net.Listener) error {
 	g.Go(func() error { return a.register(gctx) })
 	for _, work := range []func(context.Context){
 		a.keeper.FinishReleases, a.endSuperseded, a.keeper.Identify, a.wire.Keep, a.trimConsoles, a.host.WatchStalls, a.keeper.Bases.Run,
-		a.watchJobs, a.wire.KeepGateways, a.trimTier,
+		a.watchJobs, a.wire.KeepGateways, a.wire.KeepOffer, a.trimTier,
 	} {
 		g.Go(func() error {
 			work(gctx)

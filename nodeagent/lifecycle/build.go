@@ -37,6 +37,7 @@ type builder struct {
 	loading     api.DiskLoading
 	secret      []byte // from which the keys in a new seed follow
 	updates     *reporter
+	networks    wire.Networks
 	devices     []byte // of image; nil until readDevices has succeeded
 
 	launched *qemu.Machine // the guest's, once launchIn has started it
@@ -150,7 +151,7 @@ func (b *builder) launchIn(ctx context.Context, memDir string) (err error) {
 	} else if cfg.UEFI, err = b.chooseFirmware(ctx, disks); err != nil {
 		return err
 	}
-	cards, err := k.Wire.MakeCardsFor(g, cfg)
+	cards, err := b.networks.MakeCards(g, cfg)
 	defer func() { err = errors.Join(err, wire.CloseCards(cards)) }()
 	if err != nil {
 		return err

@@ -121,15 +121,15 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	if err := k.beginIncarnation(ctx, c, req); err != nil {
 		return err
 	}
-	built, err := k.Wire.BuildKernelNetworks(ctx, c, req)
-	defer built()
+	networks, err := k.Wire.BuildNetworks(ctx, c, req)
+	defer networks.Close()
 	if err != nil {
 		return err
 	}
 	g, gctx := crew.New(ctx)
 	for _, b := range builders {
 		b.reader, b.packs, b.loading, b.secret = source.Reader, req.Packs, loading, req.LoginSecret
-		b.morePacksIn = req.MorePacksIn
+		b.morePacksIn, b.networks = req.MorePacksIn, networks
 		g.Go(func() error {
 			if err := b.build(gctx, req); err != nil {
 				return fmt.Errorf("create guest %s: %w", b.guest.Spec.Name, err)

@@ -24,11 +24,16 @@ func (w *Wire) MakeCards(g *guest.Guest) ([]qemu.NIC, error) { return w.MakeCard
 
 // MakeCardsFor is MakeCards for a machine whose cards on bridges may have offloads.
 func (w *Wire) MakeCardsFor(g *guest.Guest, machine qemu.Config) ([]qemu.NIC, error) {
-	var cards []qemu.NIC
+	return Networks{wire: w}.MakeCards(g, machine)
+}
+
+// MakeCards is Wire.MakeCardsFor for a guest that may have cards with the transport kernel.
+func (n Networks) MakeCards(g *guest.Guest, machine qemu.Config) (cards []qemu.NIC, _ error) {
+	w := n.wire
 	for _, spec := range g.Spec.Nics {
 		card := CardOf(spec)
 		if spec.Kernel {
-			tap, err := w.makeTap(g, spec)
+			tap, err := n.makeTap(g, spec)
 			if len(tap) > 0 {
 				card.File, card.Further = tap[0], &qemu.FurtherQueues{TAP: tap[1:]}
 			}

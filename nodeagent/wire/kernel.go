@@ -7,7 +7,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"sync"
 	"time"
 
 	"fermata/internal/kernelnet"
@@ -18,34 +17,17 @@ import (
 	"fermata/vmm/descriptor"
 )
 
-// spaces holds the namespace of each cluster whose networks in the kernel this agent has built. Guests keep a namespace
-// alive by themselves, so only new cards need these.
-type spaces struct {
-	mu        sync.Mutex
-	byCluster map[string]*kernelnet.Space
+// Networks are those of a cluster while its guests are created.
+type Networks struct {
+	wire  *Wire
+	space *kernelnet.Space // nil unless one has the transport kernel
 }
 
-func (s *spaces) of(cluster string) *kernelnet.Space {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.byCluster[cluster]
-}
-
-// replace closes the namespace of a cluster, and keeps next unless that is nil.
-func (s *spaces) replace(cluster string, next *kernelnet.Space) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	old := s.byCluster[cluster]
-	if delete(s.byCluster, cluster); next != nil {
-		if s.byCluster == nil {
-			s.byCluster = map[string]*kernelnet.Space{}
-		}
-		s.byCluster[cluster] = next
+// Close ends the making of cards. The guests keep their networks alive.
+func (n Networks) Close() {
+	if n.space != nil {
+		_ = n.space.Close() // nothing was written through it
 	}
-	if old == nil {
-		return nil
-	}
-	return old.Close()
 }
 
 // KernelCards returns the cards of guests whose networks have the transport kernel.
@@ -60,25 +42,21 @@ func KernelCards(guests ...*api.GuestSpec) (cards []*api.NICSpec) {
 	return cards
 }
 
-// BuildKernelNetworks builds the networks of a request that have the transport kernel. Call done when all its cards
-// are made, also after an error.
+// BuildNetworks builds the networks of a request that have the transport kernel. The caller must close the result, also
+// after an error.
 //
 // Preconditions: the cluster has the request's record, and its guests have the machines that they take over.
-func (w *Wire) BuildKernelNetworks(
-	ctx context.Context, c *guest.Cluster, req *api.CreateGuestsRequest,
-) (done func(), _ error) {
-	done = func() { _ = w.spaces.replace(c.Name, nil) } // nothing was written through it
-	cards := KernelCards(req.GetGuests()...)
+func (w *Wire) BuildNetworks(ctx context.Context, c *guest.Cluster, req *api.CreateGuestsRequest) (Networks, error) {
+	n, cards := Networks{wire: w}, KernelCards(req.GetGuests()...)
 	if len(cards) == 0 {
-		return done, nil
+		return n, nil
 	}
 	underlay, err := w.underlayFor(req)
 	if err != nil {
-		return done, err
+		return n, err
 	}
-	space, err := spaceOf(c)
-	if err := errors.Join(err, w.spaces.replace(c.Name, space)); err != nil {
-		return done, err
+	if n.space, err = spaceOf(c); err != nil {
+		return n, err
 	}
 	built := map[string]bool{}
 	for _, card := range cards {
@@ -89,11 +67,11 @@ func (w *Wire) BuildKernelNetworks(
 		plan := kernelnet.Plan{
 			Cluster: c.Name, Network: card.Network, Epoch: req.Epoch, Underlay: underlay, Peers: kernelPeers(req, card.Network),
 		}
-		if err := space.Build(ctx, plan); err != nil {
-			return done, err
+		if err := n.space.Build(ctx, plan); err != nil {
+			return n, err
 		}
 	}
-	return done, nil
+	return n, nil
 }
 
 // spaceOf returns the namespace that the cluster's machines have their taps in, or else a new one.
@@ -141,12 +119,11 @@ func kernelPeers(req *api.CreateGuestsRequest, network string) (peers []kernelne
 
 // makeTap makes the tap of a card, and joins it to the data plane. The caller must close the result, also after an
 // error.
-func (w *Wire) makeTap(g *guest.Guest, spec *api.NICSpec) (kernelnet.Tap, error) {
-	space := w.spaces.of(g.Cluster)
-	if space == nil {
+func (n Networks) makeTap(g *guest.Guest, spec *api.NICSpec) (kernelnet.Tap, error) {
+	if n.space == nil {
 		return nil, fmt.Errorf("card %s: network %s was not built", spec.Name, spec.Network)
 	}
-	tap, err := space.NewTap(int(spec.Queues))
+	tap, err := n.space.NewTap(int(spec.Queues))
 	if err != nil {
 		return nil, fmt.Errorf("card %s: %w", spec.Name, err)
 	}
@@ -158,7 +135,7 @@ func (w *Wire) makeTap(g *guest.Guest, spec *api.NICSpec) (kernelnet.Tap, error)
 		}
 		copies = append(copies, f)
 	}
-	return tap, w.joinTap(g, spec, copies)
+	return tap, n.wire.joinTap(g, spec, copies)
 }
 
 // joinTap is JoinCard for a card with the transport kernel.
@@ -183,20 +160,4 @@ func (w *Wire) Refill(ctx context.Context, g *guest.Guest) {
 	if err := w.Plane.Refill(ctx, g.Cluster, g.Spec.Name); err != nil {
 		w.Host.Log.Warn("cannot refill the taps of a guest", "cluster", g.Cluster, "guest", g.Spec.Name, "error", err)
 	}
-}
-
-// DroppedByTaps returns how many frames have found no room in the taps of each guest of a cluster, on bridges and with
-// the transport kernel. It leaves out the latter if the data plane does not answer.
-func (w *Wire) DroppedByTaps(c *guest.Cluster) map[string]uint64 {
-	dropped, kernel := map[string]uint64{}, false
-	for _, g := range c.Guests() {
-		dropped[g.Spec.Name], kernel = DroppedOnBridges(g), kernel || len(KernelCards(g.Spec)) > 0
-	}
-	if kernel {
-		stats, _ := w.Plane.ClusterStats(c.Name)
-		for _, p := range stats.Ports {
-			dropped[p.Guest] += p.Dropped.Tap
-		}
-	}
-	return dropped
 }

@@ -1,13 +1,17 @@
 package wire
 
 import (
+	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"fermata/internal/kernelnet"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
+	"fermata/protocol/wait"
 )
 
 // KernelNetwork enables the transport kernel on a node.
@@ -18,9 +22,23 @@ type KernelNetwork struct {
 
 // offer is what the agent has learnt about the transport kernel.
 type offer struct {
+	first  sync.Once
+	latest atomic.Pointer[api.KernelNetwork]
+
 	mu      sync.Mutex
-	probed  bool   // the kernel has all that is needed
+	probed  time.Time
+	lacks   error  // of that probe
 	problem string // the last one that was logged
+}
+
+// probe repeats a probe that has failed only once a minute, because each makes a namespace.
+//
+// Preconditions: mu is held.
+func (o *offer) probe() error {
+	if o.probed.IsZero() || o.lacks != nil && time.Since(o.probed) > time.Minute {
+		o.lacks, o.probed = kernelnet.Probe(), time.Now()
+	}
+	return o.lacks
 }
 
 // underlay describes the node's interface as it is now. It may get its address after the agent has started.
@@ -34,9 +52,8 @@ func (w *Wire) underlay() (kernelnet.Underlay, error) {
 	}
 	w.offer.mu.Lock()
 	defer w.offer.mu.Unlock()
-	if err == nil && !w.offer.probed {
-		err = kernelnet.Probe()
-		w.offer.probed = err == nil
+	if err == nil {
+		err = w.offer.probe()
 	}
 	if err == nil {
 		err = u.Guard() // again and again, because a network manager may remove it
@@ -50,13 +67,29 @@ func (w *Wire) underlay() (kernelnet.Underlay, error) {
 	return u, err
 }
 
-// KernelOffer returns NodeInfo.KernelNetwork.
+// KernelOffer returns NodeInfo.KernelNetwork. Only its first call asks the kernel, whose lock for networks others may
+// hold for long.
 func (w *Wire) KernelOffer() *api.KernelNetwork {
-	u, err := w.underlay()
-	if err != nil {
-		return nil
+	w.offer.first.Do(w.renewOffer)
+	return w.offer.latest.Load()
+}
+
+// offerEvery is how often the agent looks at the node's interface.
+const offerEvery = 2 * time.Second
+
+// KeepOffer keeps KernelOffer up to date, and the guard at the interface, until ctx ends.
+func (w *Wire) KeepOffer(ctx context.Context) {
+	for w.Kernel.Interface != "" && wait.For(ctx, offerEvery) == nil {
+		w.renewOffer()
 	}
-	return &api.KernelNetwork{Address: u.Address.String(), Port: uint32(u.Port), Mtu: uint32(u.MTU)}
+}
+
+func (w *Wire) renewOffer() {
+	var offered *api.KernelNetwork
+	if u, err := w.underlay(); err == nil {
+		offered = &api.KernelNetwork{Address: u.Address.String(), Port: uint32(u.Port), Mtu: uint32(u.MTU)}
+	}
+	w.offer.latest.Store(offered)
 }
 
 // CheckKernelNetworks refuses a request whose networks need a transport or an MTU that the node lacks.

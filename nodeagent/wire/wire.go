@@ -43,8 +43,7 @@ type Wire struct {
 
 	gateways sync.Mutex // held while gateways are started or forgotten; taken before the locks of Host
 
-	offer  offer
-	spaces spaces
+	offer offer
 
 	refusals atomic.Pointer[refusalCounts] // only KeepGateways replaces them
 
