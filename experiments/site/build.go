@@ -31,8 +31,9 @@ const keyFile = "id_ed25519"
 // slowClock is the name of the library that slows the machines' clocks down.
 const slowClock = "slowclock.so"
 
-// clockScript builds it in the directory of the run.
-const clockScript = `cc -shared -fPIC -O2 -Wall -o "$1/` + slowClock + `" experiments/site/scripts/slowclock.c
+// clockScript builds it in the directory of the run. Its fourth argument is the factor.
+const clockScript = `cc -shared -fPIC -O2 -Wall -DSLOWDOWN="$4" -o "$1/` + slowClock + `" \
+	experiments/site/scripts/slowclock.c
 `
 
 // mediaScript makes the disk that the machines mount at /media/site. Its arguments are the directory of the run,
@@ -76,7 +77,7 @@ func (s *site) build(ctx context.Context) error {
 	all.Go(func() error {
 		// QEMU 7.2 emulates SVM, too, but the machines' kernel has crashed under it.
 		script := "make qemu-newer\n" + clockScript + media
-		return s.onHost(building, script, s.dir, fmt.Sprint(s.short || s.reboot), s.with)
+		return s.onHost(building, script, s.dir, fmt.Sprint(s.short || s.reboot), s.with, fmt.Sprint(s.pace().clock))
 	})
 	if err := all.Wait(); err != nil {
 		return err

@@ -3,7 +3,7 @@
 // QEMU's emulator offers AMD's virtualisation extensions, so an emulated Debian 12 machine runs its guests
 // under real KVM. It also has systemd, logind, cgroup v2, swap, KSM, the kernel's NFS server and Slurm. The
 // commands that install Fermata come from docs/install.md and docs/slurm.md. This proves behaviour only:
-// times under two layers of emulation mean nothing. The machines' clocks run at a third of real time, see
+// times under two layers of emulation mean nothing. The machines' clocks run at a third of real time or less, see
 // scripts/slowclock.c.
 //
 //	go run ./experiments/site [-kernels 6.1,6.12] [-short] [-reboot] [-huge] [-rootless] [-o json]
@@ -39,6 +39,7 @@ type options struct {
 	seed     uint64
 	with     string // the settings that it forces
 	without  string // the settings and steps that it leaves out
+	moves    string // that it takes, if it does not draw them
 }
 
 func main() { os.Exit(result.Main("site", run)) }
@@ -57,6 +58,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	flags.Uint64Var(&o.seed, "seed", 4, "the seed of that walk")
 	flags.StringVar(&o.with, "with", "", "the `settings` that it forces, such as "+hardest)
 	flags.StringVar(&o.without, "without", "", "the `settings` and steps that it leaves out")
+	flags.StringVar(&o.moves, "moves", "", "the only `moves` that it takes")
 	asJSON, err := result.ParseFlags(flags, args, func() error {
 		o.kernels = strings.Split(*list, ",")
 		unknown := func(k string) bool { return !slices.Contains(kernels, k) }
@@ -69,8 +71,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		if o.rootless && (o.reboot || o.huge || o.walk != 0) {
 			return errors.New("-rootless excludes -reboot, -huge and -walk")
 		}
-		for option, names := range map[string]string{"-with": o.with, "-without": o.without} {
-			if names != "" && (o.walk == 0 || strings.Trim(names, "abcdefghijklmnopqrstuvwxyz-,") != "") {
+		for option, names := range map[string]string{"-with": o.with, "-without": o.without, "-moves": o.moves} {
+			if names != "" && (o.walk == 0 || strings.Trim(names, "abcdefghijklmnopqrstuvwxyz-,+") != "") {
 				return fmt.Errorf("%s %s: it needs -walk, and wants names with commas", option, names)
 			}
 		}

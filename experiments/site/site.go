@@ -101,7 +101,7 @@ func perform(ctx context.Context, o options, progress io.Writer) (shown []string
 			continue
 		}
 		s.note("%s", st.title)
-		limited, cancel := context.WithTimeout(ctx, stepBudget+time.Duration(s.walk)*time.Minute)
+		limited, cancel := context.WithTimeout(ctx, stepBudget+time.Duration(s.walk)*2*time.Minute)
 		err := st.run(s, limited)
 		cancel()
 		if err != nil {

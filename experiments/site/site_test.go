@@ -38,6 +38,16 @@ func TestLong_RootlessKVM(t *testing.T) {
 	}
 }
 
+// TestLong_Vhost cuts busy cards under vhost-net, on a bridge and with the transport kernel. It takes about 6 minutes.
+func TestLong_Vhost(t *testing.T) {
+	mustrun.Need(t, mustrun.Root, mustrun.Site, mustrun.GuestImage)
+	o := options{source: source, kernels: []string{"6.1"}, seed: 1, with: "busy,kernel-net"}
+	o.walk, o.moves = 4, "checkpoint,rollback,move,bridged"
+	if _, err := perform(t.Context(), o, t.Output()); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // TestManual_EveryCommandIsRun finds commands in docs/install.md that no run would try.
 func TestManual_EveryCommandIsRun(t *testing.T) {
 	m, err := readManual(source)

@@ -29,11 +29,27 @@ go build -trimpath -tags failpoints -o "$1/media/" ./experiments/walk
 mke2fs -q -t ext4 -d "$1/media" "$1/media.raw" 512M
 rm -r "$1/media"`
 
-const walkCommand = "cd /media/site; ./walk -v -fermata fermata -guest guest -accel kvm -slow 4 " +
-	"-seed %d -steps %d -with=%s -without=%s 2>&1"
+const walkCommand = "cd /media/site; ./walk -v -fermata fermata -guest guest -accel kvm -slow %d " +
+	"-seed %d -steps %d -with=%s -without=%s -moves=%s 2>&1"
 
 // crowding are the steps that add guests. Busy ones would then leave the machine's one processor no time for a step.
 const crowding = "branch,campaign-run,campaign-explore,campaign-crashes"
+
+// pace says how many times slower than real time the machines' clocks run, and how many times longer the time limits of
+// the walk are by those clocks.
+type pace struct{ clock, limits int }
+
+// pace slows the clocks further for busy guests. They work by their timers, and would else take the whole processor.
+func (o options) pace() pace {
+	if o.forces("busy") {
+		return pace{clock: 9, limits: 2}
+	}
+	return pace{clock: 3, limits: 4}
+}
+
+func (o options) forces(setting string) bool {
+	return slices.Contains(strings.Split(o.with, ","), setting)
+}
 
 // takeWalk passes the walk's output on as it comes, because it takes long.
 func (s *site) takeWalk(ctx context.Context) error {
@@ -49,11 +65,12 @@ func (s *site) takeWalk(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	with, without := strings.Split(s.with, ","), s.without
-	if slices.Contains(with, "busy") {
+	without := s.without
+	if s.forces("busy") {
 		without = strings.TrimSuffix(crowding+","+without, ",")
 	}
-	if err := session.Start(fmt.Sprintf(walkCommand, s.seed, s.walk, s.with, without)); err != nil {
+	command := fmt.Sprintf(walkCommand, s.pace().limits, s.seed, s.walk, s.with, without, s.moves)
+	if err := session.Start(command); err != nil {
 		return err
 	}
 	lines := bufio.NewScanner(out)
@@ -65,7 +82,7 @@ func (s *site) takeWalk(ctx context.Context) error {
 	}
 	s.show("the walk of seed %d with %s passes %d steps under KVM on Linux %s",
 		s.seed, cmp.Or(s.with, "its own settings"), s.walk, s.head.version)
-	if slices.Contains(with, "kernel-net") { // the module is loaded when an agent first opens its device
+	if s.forces("kernel-net") { // the module is loaded when an agent first opens its device
 		if err := s.head.do(ctx, "test -d /sys/module/vhost_net"); err != nil {
 			return fmt.Errorf("no guest has used vhost-net: %w", err)
 		}

@@ -15,12 +15,12 @@ import (
 
 // walkFrom takes 100 steps with each of three seeds; one with containers may run out of time first. The logs of a
 // seed that fails outlast the test.
-func walkFrom(t *testing.T, seed int) {
+func walkFrom(t *testing.T, seed int, more ...string) {
 	needInstallation(t)
 	args := []string{"-seed", strconv.Itoa(seed), "-seeds", "3", "-steps", "100", "-parallel", "3", "-keep-going"}
 	args = append(args, "-for", "8m", "-guest-dir", mustrun.GuestDir(t))
 	args = append(args, "-slow", "2") // three labs make two processors a busy machine
-	if err := run(t.Context(), args, t.Output(), t.Output()); err != nil {
+	if err := run(t.Context(), append(args, more...), t.Output(), t.Output()); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -54,6 +54,9 @@ func TestLong_Walk9(t *testing.T) { walkFrom(t, 25) }
 
 // TestLong_Walk10 takes about 9 minutes.
 func TestLong_Walk10(t *testing.T) { walkFrom(t, 28) }
+
+// TestLong_WalkKernelNetwork takes about 9 minutes.
+func TestLong_WalkKernelNetwork(t *testing.T) { walkFrom(t, 34, "-with", "kernel-net") }
 
 // TestLong_RepeatedWork calls ordinary checkpoints final ones, which the walk must notice. It takes about 1 minute.
 func TestLong_RepeatedWork(t *testing.T) {

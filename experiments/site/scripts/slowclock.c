@@ -1,5 +1,5 @@
 /* Preloaded into QEMU, this makes the clocks of its machine run SLOWDOWN times slower than real time. To its
- * software, the machine is then that much faster.
+ * software, the machine is then that much faster. The compiler's command line defines SLOWDOWN.
  *
  * An exit to an emulated KVM takes about a millisecond. In real time, the timer ticks of a busy guest alone
  * take most of a processor, and all of it when the host is a little slower. Fermata's deadlines pass meanwhile.
@@ -15,7 +15,6 @@
 #include <stdint.h>
 #include <time.h>
 
-#define SLOWDOWN 3
 #define SECOND INT64_C(1000000000)
 
 /* The slow clock stays ahead of the real one. Idle threads pass its readings to the kernel as deadlines, and would

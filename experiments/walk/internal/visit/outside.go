@@ -18,13 +18,22 @@ func (a *Walk) outsideVisitor(key, more string) blueprint.Cluster {
 	return b
 }
 
-// Bridged saves and restores guests whose frames Fermata does not see, and may therefore lose.
+// Bridged saves and restores guests whose frames Fermata does not see. Only the restore may lose some.
 func Bridged(a *Walk) error {
-	a.Turn.Lossy = true
 	b := a.outsideVisitor("bridge", "")
 	b.Queues = 0
 	return a.Visit(b, func(v *Walk) error {
-		return InTurn(func() error { return v.Take() }, v.Question, v.BackAndQuestion)
+		barrier, coloured := func() error { return v.Take() }, func() error { return v.Take("--cut coloured") }
+		if err := InTurn(v.Question, barrier, coloured, v.Question, v.Question); err != nil {
+			return err
+		}
+		for _, p := range a.Turn.Probes { // the model will excuse the whole turn
+			if p.Cluster == v.Cluster && p.Answer != nil && p.Answer.Gap[0] != 0 {
+				return model.WrongFrames.Found("a checkpoint has lost a frame for guest %s on a bridge", p.Guest)
+			}
+		}
+		a.Turn.Lossy = true
+		return v.BackAndQuestion()
 	})
 }
 
