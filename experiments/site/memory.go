@@ -14,6 +14,7 @@ var kernelTests = []struct{ program, test string }{
 	{"capture", "TestTracker_TakesWhatWasDiscardedBetweenCuts"},
 	{"capture", "TestJoin_KeepsTrackOfWrites"},
 	{"capture", "TestJoin_FollowsTheFirstWriteToAHole"},
+	{"capture", "TestJoin_ReturnsToAHoleThatWasFirstWrittenDuringACheckpoint"},
 	{"ramblock", "TestSteady_RefusesWhatKSMMerges"},
 }
 

@@ -49,6 +49,7 @@ func (t *Tracker) mendHugePages(ctx context.Context) error {
 	if t.final || !slices.ContainsFunc(t.regions, t.keepsHuge) {
 		return nil
 	}
+	t.queueLoose()
 	for _, ref := range t.openChunks() {
 		ch := ref.chunk()
 		ch.mu.Lock()

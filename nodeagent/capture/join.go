@@ -104,13 +104,39 @@ func (ref chunkRef) isLoose() bool {
 // openForWriter is openUnits for a fault. It gives a loose chunk its huge page. If that could prolong a pause, it
 // leaves it to the next Arm.
 func (t *Tracker) openForWriter(ref chunkRef, ch *chunk, first, n int) error {
-	if n == maxUnits && ref.isLoose() {
-		if ch.split = true; !t.armed.Load() {
-			_, err := t.joinOpen(ref, ch)
-			return err
-		}
+	if n == maxUnits && !t.armed.Load() && ref.isLoose() {
+		_, err := t.joinOpen(ref, ch)
+		return err
 	}
 	return t.openUnits(ref, ch, first, n)
+}
+
+// noteLoose lists a locked chunk that is being opened before anybody has tried to join it. The list of open chunks
+// would not do, because a cut protects the chunk again, and the guest may never write to it a second time.
+func (t *Tracker) noteLoose(ref chunkRef, ch *chunk) {
+	if r := ref.region; !r.huge || r.relay == nil || ch.loose || ch.complete.Load() {
+		return
+	}
+	ch.loose = true
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.loose = append(t.loose, ref)
+}
+
+// queueLoose moves the listed chunks that are still loose to toMend. The caller of Join finds those that arrive later.
+func (t *Tracker) queueLoose() {
+	t.mu.Lock()
+	refs := t.loose
+	t.loose = nil
+	t.mu.Unlock()
+	for _, ref := range refs {
+		ch := ref.chunk()
+		ch.mu.Lock()
+		if ch.loose = false; ref.region.unitCount(ref.index) == maxUnits && ref.isLoose() {
+			ch.split, t.toMend = false, append(t.toMend, ref)
+		}
+		ch.mu.Unlock()
+	}
 }
 
 // complete creates the pages that a relay has left out of a chunk because they are zeros. They are protected.

@@ -155,6 +155,14 @@ func TestJoin_FollowsTheFirstWriteToAHole(t *testing.T) {
 	m.wantHuge("after writes far from a cut, and near one")
 }
 
+func TestJoin_ReturnsToAHoleThatWasFirstWrittenDuringACheckpoint(t *testing.T) {
+	m := lazyMemory(t, 0)
+	check(t, m.checkpoint(func() { m.scatter(2) }, nothing))
+	m.mustCheckpoint()
+	m.wantHuge("after the next checkpoint")
+	m.wantWritten(0)
+}
+
 // The sweep waits for the whole chunk, which takes long if the repository is slow.
 func TestSnapshot_LetsAWriterPassWhileTheRestOfItsChunkArrives(t *testing.T) {
 	m := lazyMemory(t, 1)

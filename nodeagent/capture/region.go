@@ -73,6 +73,7 @@ type chunk struct {
 	queued atomic.Uint64 // the last cut that has asked to copy it ahead, or 0
 
 	complete atomic.Bool // a relay has brought it, and none of its pages is missing
+	loose    bool        // it is in Tracker.loose; guarded by mu
 
 	// State of the newest cut that the chunk has met:
 	seen      uint64 // number of that cut, or 0; guarded by mu

@@ -119,6 +119,8 @@ type Tracker struct {
 	mu   sync.Mutex
 	open []chunkRef // chunks that may have open units; guarded by mu
 	err  error      // why tracking has ended; guarded by mu
+
+	loose []chunkRef // see noteLoose; guarded by mu
 }
 
 // chunkRef refers to a chunk of a region.
@@ -576,6 +578,7 @@ func (t *Tracker) write(ref chunkRef, unit int, begun time.Time) error {
 func (t *Tracker) openUnits(ref chunkRef, ch *chunk, first, n int) error {
 	ch.open.add(first, n)
 	ch.opens++
+	t.noteLoose(ref, ch)
 	ch.wide.Store(ch.open.count() == ref.region.unitCount(ref.index))
 	ch.mark(t.cuts.Load()+1, &ch.open)
 	if !ch.listed {
