@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"fermata/experiments/printed"
 	"fermata/protocol/api"
@@ -90,25 +91,56 @@ func (s *site) keepHugePages(ctx context.Context) error {
 	return s.restartOnHugePages(ctx, cluster)
 }
 
-// restartOnHugePages shows that a restart without flags is lazy, and keeps both huge pages and the track of writes.
-func (s *site) restartOnHugePages(ctx context.Context, cluster string) error {
+// restartLazily restarts a cluster without flags, and counts its pages when the agents have joined those of all guests.
+func (s *site) restartLazily(ctx context.Context, cluster string) (now pageCounts, _ error) {
+	before, err := s.countJoined(ctx)
+	if err != nil {
+		return now, err
+	}
 	report, err := ask[printed.Restart](ctx, s.head, "restart "+cluster)
 	if err != nil {
-		return err
+		return now, err
 	}
 	for _, load := range report.Loads {
 		if load.Way != api.WayLazy {
-			return fmt.Errorf("guest %s was restored %s: %s", load.Guest, load.Way, load.Reason)
+			return now, fmt.Errorf("guest %s was restored %s: %s", load.Guest, load.Way, load.Reason)
 		}
 	}
 	err = await(ctx, func() error {
-		return s.everywhere(ctx, "journalctl -u fermata-agent | grep 'memory is on huge pages'")
+		joined, err := s.countJoined(ctx)
+		if err == nil && joined-before < work.Count {
+			err = fmt.Errorf("the pages of %d guests are joined, want %d", joined-before, work.Count)
+		}
+		return err
 	})
 	if err := errors.Join(err, s.awaitContinued(ctx, cluster)); err != nil {
+		return now, err
+	}
+	if now, err = s.countPages(ctx); err == nil && (now.hugeKiB < leastHuge*now.usedKiB || now.usedKiB == 0) {
+		err = fmt.Errorf("after a lazy restart, %.0f of %.0f KiB are on huge pages", now.hugeKiB, now.usedKiB)
+	}
+	return now, err
+}
+
+// countJoined returns how often the agents have logged that they have joined the pages of a guest.
+func (s *site) countJoined(ctx context.Context) (sum int, _ error) {
+	for _, m := range s.machines {
+		log, err := m.run(ctx, "journalctl -u fermata-agent -o cat")
+		if err != nil {
+			return 0, err
+		}
+		sum += strings.Count(log, "memory is on huge pages")
+	}
+	return sum, nil
+}
+
+// restartOnHugePages shows that a restart without flags is lazy, and keeps both huge pages and the track of writes.
+func (s *site) restartOnHugePages(ctx context.Context, cluster string) error {
+	now, err := s.restartLazily(ctx, cluster)
+	if err != nil {
 		return err
 	}
-	now, err := s.countPages(ctx)
-	if err != nil {
+	if err := s.head.do(ctx, "fermata checkpoint --mode stop "+cluster); err != nil { // it must not end the tracking
 		return err
 	}
 	taken, err := ask[printed.Checkpoint](ctx, s.head, "checkpoint "+cluster)
@@ -121,13 +153,20 @@ func (s *site) restartOnHugePages(ctx context.Context, cluster string) error {
 	}
 	fact := fmt.Sprintf("after a lazy restart, %.1f %% of guest memory is on huge pages, and a checkpoint reads %.0f %%",
 		100*now.hugeKiB/now.usedKiB, 100*readKiB/now.usedKiB)
-	if now.hugeKiB < leastHuge*now.usedKiB || readKiB >= leastHuge*now.usedKiB {
+	if readKiB >= leastHuge*now.usedKiB {
 		return errors.New(fact)
 	}
 	if err := s.checkpoint(ctx, cluster); err != nil {
 		return err
 	}
 	s.show("%s", fact)
+	if err := s.head.do(ctx, "fermata checkpoint --mode stop --then stop "+cluster); err != nil {
+		return err
+	}
+	if now, err = s.restartLazily(ctx, cluster); err != nil {
+		return err
+	}
+	s.show("after one from a checkpoint in stop mode, %.1f %% is on huge pages", 100*now.hugeKiB/now.usedKiB)
 	return s.head.do(ctx, "fermata cluster stop "+cluster)
 }
 
