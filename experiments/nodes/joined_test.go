@@ -27,6 +27,17 @@ func TestLazyMemory_GetsHugePages(t *testing.T) {
 	n.awaitSteps()
 	n.access(unix.ProcessVMWritev, at, model)
 	from := n.checkpoint(live())
+	from.Guests[0].CapturedLive = true
+	capture := func(when string, req *api.PrepareRoundRequest) *api.NodeImage {
+		t.Helper()
+		model[5]++
+		n.access(unix.ProcessVMWritev, at+5, model[5:6])
+		image := n.checkpoint(req)
+		if !bytes.Equal(n.allMemoryOf(image)[at:][:size], model) {
+			t.Fatalf("the checkpoint %s differs from the model", when)
+		}
+		return image
+	}
 	wantHuge := func(when string) *api.GuestReport {
 		t.Helper()
 		waittest.Until(t, stepBudget, "huge pages "+when, func() bool {
@@ -36,24 +47,24 @@ func TestLazyMemory_GetsHugePages(t *testing.T) {
 			}
 			return huge >= size
 		})
-		model[5]++
-		n.access(unix.ProcessVMWritev, at+5, model[5:6])
-		image := n.checkpoint(live())
-		if !bytes.Equal(n.allMemoryOf(image)[at:][:size], model) {
-			t.Fatalf("the checkpoint %s differs from the model", when)
-		}
-		return image.Reports[0]
+		return capture(when, live()).Reports[0]
 	}
 
 	n.rig.destroy()
 	n.restoreWith(api.MemoryLoading_MEMORY_LOADING_AUTO, api.WayLazy, spec, from)
+	copied := capture("in stop mode", inMode(api.CaptureMode_CAPTURE_MODE_STOP))
 	report := wantHuge("after a default restart")
 	var fs unix.Statfs_t
 	need(t, unix.Statfs(n.cfg.StateDir, &fs))
 	copies := fs.Type == unix.EXT4_SUPER_MAGIC || fs.Type == unix.TMPFS_MAGIC // see joiner.mayPin
 	if copies && report.TakenBytes >= size/2 {
-		t.Errorf("the first checkpoint has read %d bytes, want only what was written", report.TakenBytes)
+		t.Errorf("the first live checkpoint has read %d bytes, want only what was written", report.TakenBytes)
 	}
+
+	n.rig.destroy()
+	n.restoreWith(api.MemoryLoading_MEMORY_LOADING_AUTO, api.WayLazy, spec, copied)
+	capture("in stop mode, without a tracker", inMode(api.CaptureMode_CAPTURE_MODE_STOP))
+	wantHuge("after a restart from a checkpoint in stop mode")
 
 	n.rig.stop(n.name)
 	n.cfg.LazyBytesPerSecond, n.cfg.DestroyOn = 1, nil

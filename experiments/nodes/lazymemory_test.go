@@ -44,13 +44,13 @@ func (s *single) access(call func(int, []unix.Iovec, []unix.RemoteIovec, uint) (
 // restoreAs restores the guest from a live checkpoint, which must happen in one way.
 func (s *single) restoreAs(way string, spec *api.GuestSpec, from *api.NodeImage) {
 	s.t.Helper()
+	from.Guests[0].CapturedLive = true
 	s.restoreWith(api.MemoryLoading_MEMORY_LOADING_LAZY, way, spec, from)
 }
 
 func (s *single) restoreWith(loading api.MemoryLoading, way string, spec *api.GuestSpec, from *api.NodeImage) {
 	s.t.Helper()
 	s.epoch++
-	from.Guests[0].CapturedLive = true
 	load := s.rig.created(s.rigNode, &api.CreateGuestsRequest{
 		Fence: s.rig.fence, Cluster: "c", Epoch: s.epoch, Guests: []*api.GuestSpec{spec}, Images: from.Guests,
 		Packs: from.Packs, Memory: loading, ShareMemory: way == api.WayShared,

@@ -24,10 +24,7 @@ func (k *Keeper) waysFor(
 ) ([]pages.Load, error) {
 	var notHuge error
 	if k.AnonymousRAM {
-		// Without a tracker, pages are joined only when all have arrived, and a checkpoint would wait for that, too.
-		if notHuge = joiner.Obstacle(); !image.GetCapturedLive() {
-			notHuge = errors.New("its memory is anonymous, and was not captured live")
-		}
+		notHuge = joiner.Obstacle()
 	}
 	ways, err := pages.PlanLoad(pages.LoadFacts{
 		Asked: req.Memory, Kept: e.kept != nil, NotKept: e.notKept, NotLazy: k.lazyObstacle(spec),

@@ -35,6 +35,7 @@ type Memory struct {
 	blocks   []string
 	holeMark string // see vmm.HolePuncher; from before the tracker existed
 	relayed  bool   // the memory was still arriving when the tracking began
+	joinable bool   // see capture.Block
 
 	// The watchdog must not know the tracker while memory is missing, because it would turn that into zeros.
 	mu      sync.Mutex
@@ -48,8 +49,9 @@ var _ pages.Joiner = (*Memory)(nil)
 // Blocks implements pages.Tracker.
 func (t *Memory) Blocks() []string { return t.blocks }
 
-// Relayed implements pages.Tracker.
-func (t *Memory) Relayed() bool { return t.relayed }
+// Relayed implements pages.Tracker. A copy of joinable memory reads only the pages that exist. Other copies may read
+// holes: that fails in a private mapping, and creates pages without protection on hugetlbfs.
+func (t *Memory) Relayed() bool { return t.relayed && !t.joinable }
 
 // Renew implements pages.Tracker.
 func (t *Memory) Renew(ctx context.Context, pauseBudget time.Duration) error {
@@ -87,6 +89,7 @@ func (n Node) Start(ctx context.Context, g *guest.Guest, pauseBudget time.Durati
 		return nil, err
 	}
 	var blocks []capture.Block
+	joinable := joiner.Joins(g)
 	for _, mem := range g.Machine.Memory() {
 		f, err := os.Open(mem.Path)
 		if err != nil {
@@ -94,14 +97,14 @@ func (n Node) Start(ctx context.Context, g *guest.Guest, pauseBudget time.Durati
 		}
 		blocks = append(blocks, capture.Block{
 			Name: mem.Name, File: f, Offset: mem.Offset, Size: int64(mem.Size), Addr: mem.Addr,
-			Private: g.Machine.State().OverBases, Joinable: joiner.Joins(g),
+			Private: g.Machine.State().OverBases, Joinable: joinable,
 		})
 	}
 	link, err := n.Lazy.Link(ctx, g)
 	if err != nil {
 		return nil, errors.Join(err, closeBlocks(blocks))
 	}
-	t := &Memory{node: n, machine: g.Machine, holeMark: mark, budget: pauseBudget, relayed: link != nil}
+	t := &Memory{node: n, machine: g.Machine, holeMark: mark, budget: pauseBudget, relayed: link != nil, joinable: joinable}
 	for _, b := range blocks {
 		t.blocks = append(t.blocks, b.Name)
 	}
