@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	hugeRounds = 10
+	hugeCluster = "chunks"
+	hugeRounds  = 10
 	// mostFaults bounds the nested faults for each 2 MiB that a guest writes to between two checkpoints.
 	mostFaults = 4
 	leastHuge  = 0.95
@@ -20,7 +21,8 @@ const (
 
 var (
 	countingHuge = step{"counting huge pages and nested faults", true, (*site).keepHugePages}
-	hugeSteps    = append(slices.Clone(steps[:3]), countingHuge) // after those that install
+	hugeSteps    = append(slices.Clone(steps[:3]), countingHuge, // after those that install
+		step{"restarting from a checkpoint in stop mode", true, (*site).joinUntracked})
 )
 
 // countScript prints, for all guests of a machine, the nested faults that KVM has mended, and their anonymous memory
@@ -49,7 +51,7 @@ func (s *site) countPages(ctx context.Context) (sum pageCounts, _ error) {
 
 // keepHugePages shows what the memory of a new installation costs under KVM.
 func (s *site) keepHugePages(ctx context.Context) error {
-	const cluster = "chunks"
+	const cluster = hugeCluster
 	if err := s.start(ctx, cluster); err != nil {
 		return err
 	}
@@ -156,18 +158,21 @@ func (s *site) restartOnHugePages(ctx context.Context, cluster string) error {
 	if readKiB >= leastHuge*now.usedKiB {
 		return errors.New(fact)
 	}
+	s.show("%s", fact)
 	if err := s.checkpoint(ctx, cluster); err != nil {
 		return err
 	}
-	s.show("%s", fact)
-	if err := s.head.do(ctx, "fermata checkpoint --mode stop --then stop "+cluster); err != nil {
-		return err
-	}
-	if now, err = s.restartLazily(ctx, cluster); err != nil {
+	return s.head.do(ctx, "fermata checkpoint --mode stop --then stop "+cluster)
+}
+
+// joinUntracked restarts from the last checkpoint of keepHugePages, after which no writes are tracked.
+func (s *site) joinUntracked(ctx context.Context) error {
+	now, err := s.restartLazily(ctx, hugeCluster)
+	if err != nil {
 		return err
 	}
 	s.show("after one from a checkpoint in stop mode, %.1f %% is on huge pages", 100*now.hugeKiB/now.usedKiB)
-	return s.head.do(ctx, "fermata cluster stop "+cluster)
+	return s.head.do(ctx, "fermata cluster stop "+hugeCluster)
 }
 
 // useMemory makes all agents give guests one kind of memory from now on.
