@@ -122,18 +122,19 @@ func (b *builder) launch(ctx context.Context) (err error) {
 	if err := freshDirectories(g.Dir, memDir); err != nil {
 		return err
 	}
+	// This takes all processors. QEMU's start takes one, so the filler starts beside that.
+	if err := b.placeFiles(ctx); err != nil {
+		return err
+	}
 	if b.lazyMemory() {
 		return b.launchLazily(ctx, memDir)
 	}
 	return b.launchIn(ctx, memDir)
 }
 
-// launchIn is launch once the guest has its directories.
+// launchIn is launch once the guest has its directories and boot files.
 func (b *builder) launchIn(ctx context.Context, memDir string) (err error) {
 	k, g := b.keeper, b.guest
-	if err := b.placeFiles(ctx); err != nil {
-		return err
-	}
 	if err := b.placeSeed(ctx); err != nil {
 		return err
 	}
