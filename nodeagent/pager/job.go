@@ -31,7 +31,9 @@ import (
 )
 
 const (
-	// runBytes is how much a fault loads at least. The repository decompresses that much for a single page.
+	// runBytes is how much a fault loads at least. The repository decompresses that much for a single page. With 2 MiB,
+	// a Linux guest faults a third as often until it works again, but waits for more than twice as much data. Anonymous
+	// memory would still arrive in small pages.
 	runBytes = 256 << 10
 
 	pageBytes = 4096

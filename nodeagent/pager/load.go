@@ -22,30 +22,38 @@ var buffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // demand loads a unit for which somebody waits, unless that is being done. byGuest says that it is the guest.
 func (s *Server) demand(ctx context.Context, p place, byGuest bool) {
-	s.mu.Lock()
-	first := s.account.beginWait(p, byGuest)
-	s.mu.Unlock()
-	if !first {
-		return
+	if s.claim(p, byGuest) {
+		s.source.Demand()
+		go s.insist(ctx, p) // it may hang with the repository, and does nothing after Close
 	}
-	s.source.Demand()
-	go func() { // it may hang with the repository, and does nothing after Close
-		var loaded int64
-		buffer := buffers.Get().(*[]byte)
-		defer buffers.Put(buffer)
-		*buffer = slices.Grow(*buffer, int(s.blocks[p.block].unitBytes()))
-		_ = wait.Until(ctx, retryPause, func() (bool, error) { // fails only if ctx ends
-			var err error
-			loaded, err = s.load(ctx, p, 1, *buffer)
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			s.account.tried(p, loaded, err)
-			return err == nil, nil
-		})
-		// Only now, because a fault that comes while the unit counts as awaited gets no answer of its own.
-		b := s.blocks[p.block]
+}
+
+// claim notes that a unit is awaited, and reports whether the caller has to load it.
+func (s *Server) claim(p place, byGuest bool) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.account.beginWait(p, byGuest)
+}
+
+// insist repeats try until it succeeds, or ctx ends.
+func (s *Server) insist(ctx context.Context, p place) {
+	_ = wait.Until(ctx, retryPause, func() (bool, error) { return s.try(ctx, p), nil })
+}
+
+// try loads a unit that the caller has claimed, and reports whether it has arrived. That ends the claim.
+func (s *Server) try(ctx context.Context, p place) bool {
+	b := s.blocks[p.block]
+	buffer := buffers.Get().(*[]byte)
+	defer buffers.Put(buffer)
+	*buffer = slices.Grow(*buffer, int(b.unitBytes()))
+	loaded, err := s.load(ctx, p, 1, *buffer)
+	s.mu.Lock()
+	s.account.tried(p, loaded, err)
+	s.mu.Unlock()
+	if err == nil { // only now, because a fault that comes while the unit counts as awaited gets no answer of its own
 		_ = s.fd.Wake(b.addresses(b.unit(p.unit))) // fails only if nobody waits
-	}()
+	}
+	return err == nil
 }
 
 // load loads n units from p on, unless they have arrived. It returns the size of their data. The
@@ -146,10 +154,10 @@ func (s *Server) fill(ctx context.Context) {
 }
 
 // A guest that has just been restored faults in quick succession. The background begins when there was no fault for
-// calmFor, and at the latest after headStart.
+// calmFor, and at the latest after headStart. Both count from before QEMU loads the devices, which causes few faults.
 const (
-	calmFor   = 60 * time.Millisecond
-	headStart = 400 * time.Millisecond
+	calmFor   = 150 * time.Millisecond
+	headStart = time.Second
 )
 
 func (s *Server) awaitCalm(ctx context.Context) {

@@ -50,7 +50,9 @@ func (s *Server) loadTouched(ctx context.Context, list []place) {
 		_, _ = s.put(u.place, 1, s.blocks[u.block].unit(u.unit).Off, u.data)
 	}
 	for _, p := range list { // without rests, because the guest is about to wait for them
-		if _, err := s.load(ctx, p, 1, make([]byte, s.blocks[p.block].unitBytes())); err != nil || ctx.Err() != nil {
+		// The guest faults in the same order. Without the claim, each unit would be loaded twice once it has caught up.
+		if ctx.Err() == nil && s.claim(p, false) && !s.try(ctx, p) {
+			go s.insist(ctx, p) // as in demand
 			return
 		}
 	}
