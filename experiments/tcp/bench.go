@@ -51,6 +51,9 @@ func (b *bench) start(ctx context.Context) (err error) {
 func (b *bench) startLab(ctx context.Context, binary string, kernel bool) (*labrun.Scratch, error) {
 	return labrun.NewScratchOf(ctx, b.scratch, name, 2, func(l *labrun.Lab) {
 		l.Args, l.KernelNetwork = append(l.Args, "--bridge", bridgeName), kernel
+		if kernel { // as on a new KVM node, and as plain QEMU has it
+			l.Args = append(l.Args, "--guest-memory", "anonymous")
+		}
 		if binary != "" {
 			l.Fermata = binary
 		}
