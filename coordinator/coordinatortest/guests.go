@@ -88,6 +88,11 @@ func (a *Agent) CheckGuests(req *api.CheckGuestsRequest, stream grpc.ServerStrea
 		if err := a.checkImages(stream.Context(), req); err != nil {
 			return err
 		}
+		if n := uint64(len(create.GetImages())); n > 0 { // the last numbers of a real agent need not be complete either
+			if err := stream.Send(&api.CheckGuestsUpdate{DoneBytes: n, TotalBytes: 2 * n}); err != nil {
+				return err
+			}
+		}
 		return stream.Send(&api.CheckGuestsUpdate{Checked: true})
 	})
 }

@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -33,7 +34,7 @@ func (d *Deployer) Check(ctx context.Context, inc Incarnation, parts []Part, rea
 		nodes = append(nodes, p.Node)
 	}
 	errs := d.onEachNode(inc, nodes, StepCheck, func(n Node, client api.NodeClient) error {
-		p, checked := byNode[n.Name], false
+		p, checked, total := byNode[n.Name], false, uint64(0)
 		if err := p.checkAgent(inc); err != nil {
 			return err
 		}
@@ -42,7 +43,11 @@ func (d *Deployer) Check(ctx context.Context, inc Incarnation, parts []Part, rea
 			return client.CheckGuests(ctx, req)
 		}, func(u *api.CheckGuestsUpdate) {
 			checked = checked || u.GetChecked()
-			progress(&api.Event{Step: StepCheck, Node: n.Name, DoneBytes: u.GetDoneBytes(), TotalBytes: u.GetTotalBytes()})
+			done := u.GetDoneBytes()
+			if total = cmp.Or(u.GetTotalBytes(), total); checked { // the answer has no numbers
+				done = total
+			}
+			progress(&api.Event{Step: StepCheck, Node: n.Name, DoneBytes: done, TotalBytes: total})
 		})
 		if err == nil && !checked {
 			return fault.New(fault.Internal, "the node ended the check without an answer")
