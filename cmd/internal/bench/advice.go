@@ -204,7 +204,8 @@ func (a *adviser) restarts() {
 }
 
 func (a *adviser) fabric() {
-	if exceeds(a.KernelRate, a.FabricRate) {
+	farAhead := a.FabricRate.N > 0 && a.KernelRate.Median > 2*a.FabricRate.Median // even one round shows that
+	if farAhead || exceeds(a.KernelRate, a.FabricRate) {
 		a.say("transport", "kernel carries %s MiB/s, and switch %s MiB/s. Write transport: auto for busy networks.",
 			number(a.KernelRate.Median), number(a.FabricRate.Median))
 		return

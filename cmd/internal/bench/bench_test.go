@@ -190,6 +190,10 @@ func TestAdvise_FollowsTheFigures(t *testing.T) {
 		}},
 		{"every transient --eager", "after 300 ms", func(r *Report, _ *Node) { r.Restart = about(300) }},
 		{"every transient transport", "6000 MiB/s", func(r *Report, _ *Node) { r.KernelRate = about(6000) }},
+		{"every transient transport", "900 MiB/s", func(r *Report, _ *Node) {
+			r.FabricRate, r.KernelRate = about(200), about(900)
+			r.KernelRate.N = 1
+		}},
 		{"every transient kernel_network fabric_plaintext", "200 MiB/s", func(r *Report, _ *Node) {
 			r.FabricRate = about(200)
 		}},
