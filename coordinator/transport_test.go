@@ -10,7 +10,7 @@ import (
 )
 
 func offerKernel(n *api.NodeInfo) {
-	n.KernelNetwork = &api.KernelNetwork{Address: "192.0.2.1", Port: 4789, Mtu: 8950}
+	n.KernelNetwork = &api.KernelNetwork{Address: "192.0.2." + n.GetName()[1:], Port: 4789, Mtu: 8950}
 }
 
 func TestTransport_IsChosenOnceAndBindsRestarts(t *testing.T) {

@@ -13,15 +13,16 @@ import (
 
 // tunnel is what the nodes of one cluster must share for the transport kernel.
 type tunnel struct {
-	port uint32
-	of   string // a node that has this port
+	port    uint32
+	of      string // a node that has this port
+	address string // of that node
 }
 
 // tunnelOf chooses the port of a node to which a guest is bound, or else that of most nodes that suit the networks.
 func tunnelOf(s *spec.Spec, nodes []*api.NodeInfo, on map[string]string) (best tunnel) {
 	bound, count := boundTo(s, on), map[uint32]int{}
 	for _, n := range nodes {
-		own := tunnel{n.GetKernelNetwork().GetPort(), n.GetName()}
+		own := tunnel{n.GetKernelNetwork().GetPort(), n.GetName(), n.GetKernelNetwork().GetAddress()}
 		if n.GetKernelNetwork() == nil || own.unsuited(s, n) != "" {
 			continue
 		}
@@ -55,6 +56,9 @@ func (t tunnel) obstacle(n spec.Network, node *api.NodeInfo) string {
 	case t.of != "" && offer.GetPort() != t.port:
 		return fmt.Sprintf("the kernel_network of node %s has port %d, and that of node %s has %d",
 			node.GetName(), offer.GetPort(), t.of, t.port)
+	case t.of != "" && t.of != node.GetName() && offer.GetAddress() == t.address: // such as that of docker0
+		return fmt.Sprintf("the kernel_network of node %s has the address %s, like that of node %s",
+			node.GetName(), t.address, t.of)
 	}
 	return ""
 }

@@ -12,7 +12,7 @@ import (
 
 func tunnelling(name string, port, mtu uint32) *api.NodeInfo {
 	n := node(name, rome)
-	n.KernelNetwork = &api.KernelNetwork{Address: "192.0.2.1", Port: port, Mtu: mtu}
+	n.KernelNetwork = &api.KernelNetwork{Address: fmt.Sprint("192.0.2.", n.Name[0]), Port: port, Mtu: mtu}
 	return n
 }
 
@@ -39,6 +39,11 @@ func TestGuests_FindsTheKernelsNetwork(t *testing.T) {
 	_, err = assign.Guests(s, answering(odd, d), assign.Wishes{On: map[string]string{"g1": "c", "g2": "d"}})
 	if !strings.Contains(fmt.Sprint(err), "node d has port 4789, and that of node c has 8472") {
 		t.Errorf("two ports: %v", err)
+	}
+	e.KernelNetwork.Address = d.KernelNetwork.Address
+	_, err = assign.Guests(s, answering(d, e), assign.Wishes{On: map[string]string{"g1": "d", "g2": "e"}})
+	if !strings.Contains(fmt.Sprint(err), "node e has the address 192.0.2.100, like that of node d") {
+		t.Errorf("one address: %v", err)
 	}
 }
 

@@ -3,6 +3,7 @@ package kernelnet
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"strconv"
@@ -37,7 +38,10 @@ type Underlay struct {
 func Find(name string, port uint16) (Underlay, error) {
 	device, err := netlink.LinkByName(name)
 	if err != nil {
-		return Underlay{}, fmt.Errorf("interface %s: %w", name, err)
+		return Underlay{}, fmt.Errorf("interface %s: %w; `ip -brief address` lists the names", name, err)
+	}
+	if device.Attrs().Flags&net.FlagLoopback != 0 {
+		return Underlay{}, fmt.Errorf("interface %s does not lead to other nodes", name)
 	}
 	addresses, err := netlink.AddrList(device, netlink.FAMILY_V4)
 	if err != nil {

@@ -1,9 +1,12 @@
 package attempt_test
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
+
+	"google.golang.org/protobuf/proto"
 
 	"fermata/cmd/internal/attempt"
 	"fermata/protocol/api"
@@ -13,7 +16,11 @@ import (
 // offerKernel changes whether nodes offer the transport kernel, and waits until they have registered that.
 func (s *site) offerKernel(offer *api.KernelNetwork, nodes ...*node) {
 	for _, n := range nodes {
-		n.Amend(func(info *api.NodeInfo) { info.KernelNetwork = offer })
+		own := proto.CloneOf(offer)
+		if own != nil {
+			own.Address = fmt.Sprint("192.0.2.", 1+slices.Index(s.nodes, n))
+		}
+		n.Amend(func(info *api.NodeInfo) { info.KernelNetwork = own })
 	}
 	s.await("the registrations", func() bool {
 		infos, err := s.config.State.Store.Nodes(s.t.Context())
@@ -30,7 +37,7 @@ func withAutoTransport(c *attempt.Config) {
 func TestRun_KeepsItsWorkOnNodesWithoutTheTransportKernel(t *testing.T) {
 	t.Parallel()
 	for _, everywhere := range []bool{false, true} {
-		s, offer := newSite(t), &api.KernelNetwork{Address: "192.0.2.1", Port: 4789, Mtu: 8950}
+		s, offer := newSite(t), &api.KernelNetwork{Port: 4789, Mtu: 8950}
 		s.offerKernel(nil, s.nodes...)
 		if s.offerKernel(offer, s.nodes[0]); everywhere {
 			s.offerKernel(offer, s.nodes...)

@@ -30,6 +30,7 @@ func TestKernelNetwork_JudgesRealInterfaces(t *testing.T) {
 		{veth(), 1600, "wire", "warn wire, 192.0.2.1:4789, MTU up to 1550, without rx-gro, so TCP"},
 		{veth(), 9000, "wire", "ok wire, 192.0.2.1:4789, MTU up to 8950, without rx-gro"},
 		{veth(), 9000, "end", "fail interface end has no IPv4 address"},
+		{veth(), 9000, "lo", "fail interface lo does not lead to other nodes"},
 		{veth(), 9000, "typo", "fail interface typo"},
 		{veth(), 9000, "", "fail kernel_network names no interface"},
 	} {
