@@ -84,7 +84,7 @@ type GuestPart struct {
 	NonZeroBytes     uint64  `json:"non_zero_bytes"`
 	FramesRecorded   uint64  `json:"frames_recorded"`
 	UndrainedNICs    uint32  `json:"undrained_nics"`
-	DroppedOnBridges uint64  `json:"bypass_dropped"`             // frames from bridges or the transport kernel that were dropped because the guest did not take them in time
+	DroppedOnBridges uint64  `json:"bypass_dropped"`             // at full taps, also of the transport kernel
 	DropsUncounted   bool    `json:"bypass_uncounted,omitempty"` // bypass_dropped may be too low
 
 	ExcludedBytes uint64 `json:"confidential_bytes"` // excluded memory, which contains zeros after a restart

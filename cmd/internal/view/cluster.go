@@ -103,7 +103,7 @@ type NIC struct {
 	Bridge string            `json:"bridge"` // bridge of the node to which the card is connected, if Fermata does not switch its network
 
 	Transport       string `json:"transport"`        // switch or kernel; empty on a bridge
-	FramesReordered uint64 `json:"frames_reordered"` // frames that later ones may have overtaken after an aborted cut or a fault
+	FramesReordered uint64 `json:"frames_reordered"` // may have been overtaken after an aborted cut or a fault
 
 	Address string `json:"address,omitempty"` // that the gateway of its network gives it
 

@@ -104,7 +104,9 @@ func (n Node) Start(ctx context.Context, g *guest.Guest, pauseBudget time.Durati
 	if err != nil {
 		return nil, errors.Join(err, closeBlocks(blocks))
 	}
-	t := &Memory{node: n, machine: g.Machine, holeMark: mark, budget: pauseBudget, relayed: link != nil, joinable: joinable}
+	t := &Memory{
+		node: n, machine: g.Machine, holeMark: mark, budget: pauseBudget, relayed: link != nil, joinable: joinable,
+	}
 	for _, b := range blocks {
 		t.blocks = append(t.blocks, b.Name)
 	}
