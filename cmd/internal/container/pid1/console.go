@@ -45,6 +45,11 @@ func (g *guest) start(as process.Identity, interactive bool, args ...string) (*p
 	if err := c.Files[1].Chown(int(as.UID), -1); err != nil { // for /dev/stdout
 		return nil, err
 	}
+	if as.UID != 0 { // the loads of campaigns write there
+		if err := os.Chown("/dev/console", int(as.UID), -1); err != nil {
+			return nil, err
+		}
+	}
 	return g.table.Start(c)
 }
 
