@@ -186,6 +186,7 @@ func (in *instant) reach(ctx context.Context, p scenario.Plan) (err error) {
 // checkAll checks the chosen states as far as the limits allow, and narrows the smallest failure down.
 func (in *instant) checkAll(ctx context.Context, result *outcome.Instant) error {
 	states := search.CrashStates(len(in.at.Writes), in.Results.State.Inputs.Subsets, in.cut.Seed)
+	states = search.Spread(states, len(in.at.Writes), in.limits.States-in.checked)
 	in.Observer.Doing(fmt.Sprintf("checking %d crash states of %d unflushed writes", len(states), len(in.at.Writes)))
 	var smallest []int
 	var check string

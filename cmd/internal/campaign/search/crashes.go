@@ -3,6 +3,7 @@ package search
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 )
 
 // CrashStates returns sets of lost writes, of so many that count from 1. First come those in which a prefix survives,
@@ -38,4 +39,22 @@ func CrashStates(writes, subsets int, seed uint64) (states [][]int) {
 		}
 	}
 	return states
+}
+
+// Spread reorders the result of CrashStates if only so many can be checked. The plain power cut, which loses all
+// writes, then comes first, and those that follow are evenly spaced from the state that loses none.
+func Spread(states [][]int, writes, limit int) [][]int {
+	if len(states) <= limit {
+		return states
+	}
+	chosen, others := [][]int{states[writes]}, slices.Concat(states[:writes], states[writes+1:])
+	var rest [][]int
+	for i, state := range others {
+		if len(chosen) < limit && i*(limit-1) >= (len(chosen)-1)*len(others) {
+			chosen = append(chosen, state)
+		} else {
+			rest = append(rest, state)
+		}
+	}
+	return append(chosen, rest...)
 }

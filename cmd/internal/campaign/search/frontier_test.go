@@ -63,3 +63,15 @@ func TestCrashStates_HasEachPrefixAndDistinctSubsets(t *testing.T) {
 		t.Error("the seed does not matter")
 	}
 }
+
+func TestSpread_BeginsWithBothExtremes(t *testing.T) {
+	for limit, want := range map[int]string{1: "[6 0 1 2 3 4 5]", 4: "[6 0 2 4 1 3 5]", 7: "[0 1 2 3 4 5 6]"} {
+		var lost []int
+		for _, state := range search.Spread(search.CrashStates(6, 0, 1), 6, limit) {
+			lost = append(lost, len(state))
+		}
+		if fmt.Sprint(lost) != want {
+			t.Errorf("with a limit of %d, the states lose %v writes, want %s", limit, lost, want)
+		}
+	}
+}
