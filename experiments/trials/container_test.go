@@ -144,6 +144,27 @@ func TestContainer_IsAnOrdinaryGuest(t *testing.T) {
 	})
 }
 
+// TestLong_Container_CampaignEarnsItsVerdict has a check that only its setup has written, a user who writes to the
+// console, and a typed line that the shell breaks. It takes about 1 minute.
+func TestLong_Container_CampaignEarnsItsVerdict(t *testing.T) {
+	r := newContainerRig(t, 1)
+	r.check(containers.Write(r.Context(), filepath.Join(r.Dir, "image"), v1.Config{User: "1000"},
+		r.tree(map[string]string{"bin/sh": "busybox"})))
+	file := r.writeForAll("earned.yaml", []byte(`
+spec: {name: earned, guests: [{name: g1, accel: tcg, memory: 160MiB, container: {image: image, command: [sh]}}]}
+ready: [{run: "true"}]
+setup: [{run: echo exit 7 >/tmp/check}]
+load:
+  - {type: "false `+strings.Repeat("x", 160)+` && echo BUG"}
+  - {at: 2s, run: echo acked >/dev/console}
+plans: [{faults: [{kind: kill, guests: g1, when: ^acked, for: 1s}]}]
+heal: [{run: "true", timeout: 3m}]
+checks: [{forbid: BUG}, {run: "sh /tmp/check; test $? = 7"}]
+confirm: 0
+`))
+	r.must(nil, "campaign", "run", file, "--out", filepath.Join(r.Dir, "results"))
+}
+
 // TestLong_Container_FirstCampaignOfTheManual also rebuilds the image, to which the results belong.
 // It takes about 1 minute.
 func TestLong_Container_FirstCampaignOfTheManual(t *testing.T) {

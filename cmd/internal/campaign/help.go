@@ -7,7 +7,7 @@ injects the faults of a plan, heals, and checks. Its file is YAML:
   spec: cluster.yaml   # or the specification itself; or "checkpoint: sim@7"
   ready:               # steps, each tried until it passes
     - run: $DB health
-  setup:               # steps, done once; then the checkpoint is taken
+  setup:               # steps, done once; then come sync and the checkpoint
     - {in: g1, run: $DB fill}
   probes:              # targets that are looked up when they are used
     leader: {run: $DB is-leader}
@@ -47,7 +47,7 @@ A step does one of these:
   type, expect, forbid
            type a line at consoles, wait for a line that matches a regular
            expression, and fail at one that matches another. They see the lines
-           since the rewind, or since "type".
+           since the rewind, or since "type", but not the echo of typed lines.
 It may have a "name" and a "timeout" (1m; in the load at least "duration";
 before the checkpoint 5m). Exit status 0 passes, 125 to 127 are inconclusive,
 and all others fail. A check or healing step that runs out of time is
@@ -78,6 +78,7 @@ Otherwise it is inconclusive, as it always is if a node is lost. A load that
 fails after a fault must work without faults; the campaign tries that once,
 under a number of its own. A "wait" in the load stands for work that goes on in
 the background, and so does "type" without "expect"; let "sometimes" prove that.
+A failed check is inconclusive, too, if a load could not start before any fault.
 The state repeats, but the future does not: the same plan may have different
 verdicts.`
 
@@ -137,7 +138,8 @@ Then each prefix of the guest's unflushed writes, and --subsets other subsets
 from the seed, become a state. Each is booted on a branch, healed and checked,
 without the load. On the host, $FERMATA_TRIAL_DIR/instant has the load's files,
 and the consoles until the cut. If a state fails, the command searches for the
-smallest set of lost writes that breaks the same check.
+smallest set of lost writes that breaks the same check. If --states does not
+suffice, the state that loses all comes first, and the others are spread evenly.
 
 Each state is a trial. One that does not pass keeps its checkpoint, for
 "fermata campaign repeat". An instant may have 1024 unflushed writes. Writes in

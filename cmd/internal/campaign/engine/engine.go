@@ -162,6 +162,11 @@ func (e *Engine) boot(ctx context.Context) error {
 		return fault.WithHint(err, fmt.Sprintf("the guests keep running; see fermata cluster console %s %s",
 			state.Cluster, stage.Guests[0]))
 	}
+	if len(e.File.Setup) > 0 {
+		if err := trial.Sync(ctx, stage, scenario.WithLogins(s), e.Observer.Doing); err != nil {
+			return err
+		}
+	}
 	if state.Inputs.Mode == results.Explore {
 		if state.Signature, err = trial.Sign(ctx, stage, dir); err != nil {
 			return fmt.Errorf("find the state of %s: %w", state.Cluster, err)

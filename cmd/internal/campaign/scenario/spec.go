@@ -113,16 +113,24 @@ func GuestsOf(s *spec.Spec) (names []string) {
 	return names
 }
 
+// WithLogins returns the names of the guests in which steps can run commands.
+func WithLogins(s *spec.Spec) (names []string) {
+	for _, g := range s.Guests {
+		if s.HasLogin(g) {
+			names = append(names, g.Name)
+		}
+	}
+	return names
+}
+
 func (f *File) checkSpec(r *reader, s *spec.Spec) {
 	guests := GuestsOf(s)
 	if f.checkGuests(r, guests); r.Count > 0 {
 		return
 	}
-	var logins, disks []string
+	logins := WithLogins(s)
+	var disks []string
 	for _, g := range s.Guests {
-		if s.HasLogin(g) {
-			logins = append(logins, g.Name)
-		}
 		if g.Container != nil {
 			disks = append(disks, spec.ImageDisk, spec.ChangesDisk)
 		}

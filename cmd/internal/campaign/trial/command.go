@@ -28,6 +28,8 @@ const (
 	// cannotTell is the exit status with which a check says that it is inconclusive, as for git bisect run. A shell
 	// has the next two for a program that it cannot execute or find.
 	cannotTell, notFound = 125, 127
+	// noLogin begins the reason of a command that could not be sent to its guest.
+	noLogin = "no login: "
 )
 
 func decimal[T int | uint64](n T) string { return fmt.Sprint(n) }
@@ -87,7 +89,7 @@ func (v *visit) runInGuest(ctx context.Context, s scenario.Step, guest string) r
 func (v *visit) runScript(ctx context.Context, s scenario.Step, guest, script string) result {
 	session, discard, err := v.logIn(ctx, account{guest, s.User})
 	if err != nil {
-		return unknown("no login: %v", err)
+		return unknown(noLogin+"%v", err)
 	}
 	line, vars := "export", v.varsOf(guest)
 	for _, name := range slices.Sorted(maps.Keys(vars)) {
@@ -119,6 +121,7 @@ func (v *visit) shell(ctx context.Context, script string) *exec.Cmd {
 	}
 	cmd.Dir, cmd.SysProcAttr = v.File.Dir, &syscall.SysProcAttr{Setpgid: true}
 	cmd.Env = slices.Concat(os.Environ(), v.Env, []string{"PWD=" + cmd.Dir, "FERMATA_TRIAL_DIR=" + v.dir})
+	cmd.Env = append(cmd.Env, withoutGoCache())
 	for name, value := range v.vars {
 		cmd.Env = append(cmd.Env, name+"="+value)
 	}

@@ -57,8 +57,9 @@ func (l *lines) Write(p []byte) (int, error) {
 // console is the serial port of a guest. A visit attaches to it to type, and for the patterns of faults, because a
 // node passes on the output at once only then. Steps read the node's log instead, in which each byte has a position.
 type console struct {
-	read atomic.Uint64 // a position that the log has reached
-	from atomic.Uint64 // where steps that type nothing begin to look
+	read atomic.Uint64          // a position that the log has reached
+	from atomic.Pointer[typing] // where steps that type nothing begin to look
+	keys keyboard
 	turn chan struct{} // holds a value while somebody uses conn
 	conn *attach.Conn  // nil: not attached yet
 }
@@ -68,6 +69,7 @@ func (v *visit) consoleOf(guest string) *console {
 	defer v.mu.Unlock()
 	if v.consoles[guest] == nil {
 		v.consoles[guest] = &console{turn: make(chan struct{}, 1)}
+		v.consoles[guest].from.Store(&typing{guest: guest})
 	}
 	return v.consoles[guest]
 }
@@ -111,7 +113,11 @@ func (v *visit) dialConsole(ctx context.Context, guest string) (conn *attach.Con
 	v.ended.Go(func() {
 		defer end()
 		// If the connection breaks, patterns are not found, and that makes their trial inconclusive.
-		_, _ = io.Copy(&lines{see: func(line string) bool { return v.show(guest, line) }}, conn)
+		echoes := v.consoleOf(guest).keys.echoesAfter(0)
+		_, _ = io.Copy(&lines{see: func(line string) bool {
+			_, echo := echoes.strip(line)
+			return echo || v.show(guest, line)
+		}}, conn)
 	})
 	return conn, nil
 }
@@ -199,8 +205,8 @@ func (v *visit) hideSoFar(ctx context.Context) {
 	defer cancel()
 	together(v.Guests, func(guest string) {
 		c := v.consoleOf(guest)
-		end, _, err := v.readLog(ctx, guest, c.from.Load(), false, io.Discard)
-		if c.from.Store(end); err != nil {
+		end, _, err := v.readLog(ctx, guest, c.from.Load().from, false, io.Discard)
+		if c.from.Store(&typing{guest, end, len(c.keys.typed())}); err != nil {
 			v.lose(oneLine(fmt.Sprintf("the console of %s cannot be read: %v", guest, err)))
 		}
 	})
@@ -209,14 +215,14 @@ func (v *visit) hideSoFar(ctx context.Context) {
 // showAll undoes hideSoFar.
 func (v *visit) showAll() {
 	for _, guest := range v.Guests {
-		v.consoleOf(guest).from.Store(0)
+		v.consoleOf(guest).from.Store(&typing{guest: guest})
 	}
 }
 
 // useConsole does a step with Type, Expect or Forbid in one guest.
 func (v *visit) useConsole(ctx context.Context, s scenario.Step, guest string) result {
 	if s.Type == "" {
-		return v.scan(ctx, s, guest, v.consoleOf(guest).from.Load(), nil, nil)
+		return v.scan(ctx, s, *v.consoleOf(guest).from.Load(), nil)
 	}
 	answer := &watch{pattern: s.Expect, guests: []string{guest}, found: make(chan sighting, 1)}
 	if s.Expect != nil {
@@ -228,51 +234,44 @@ func (v *visit) useConsole(ctx context.Context, s scenario.Step, guest string) r
 	case s.Expect == nil:
 		return result{verdict: outcome.Pass, ran: true}
 	default:
-		return v.scan(ctx, s, guest, t.from, t.echo, answer.found)
+		return v.scan(ctx, s, t, answer.found)
 	}
 }
 
 // typing says where the answer to a typed line is.
 type typing struct {
-	guest string
-	from  uint64   // position in the log
-	echo  []string // lines to skip there
+	guest   string
+	from    uint64 // position in the log
+	earlier int    // lines that were typed before it
 }
 
 func (v *visit) typeLine(ctx context.Context, s scenario.Step, guest string) (t typing, err error) {
 	c, input := v.consoleOf(guest), scenario.Expand(s.Type, v.varsOf(guest))
-	if t = (typing{guest: guest, echo: strings.Split(input, "\n")}); s.Expect != nil {
+	if t.guest = guest; s.Expect != nil {
 		t.from, _, err = v.readLog(ctx, guest, c.read.Load(), false, io.Discard)
 		c.read.Store(t.from)
 	}
-	v.mu.Lock()
-	for _, line := range t.echo {
-		if line != "" {
-			v.echoes[line] = true
-		}
-	}
-	v.mu.Unlock()
-	if err == nil {
+	if t.earlier = c.keys.add(input); err == nil {
 		err = v.attach(ctx, guest, input+"\n")
 	}
 	return t, err
 }
 
 // scan looks for the patterns of a step. It skips the echo of the lines that were typed, which often contain them.
-func (v *visit) scan(
-	ctx context.Context, s scenario.Step, guest string, from uint64, typed []string, hint <-chan sighting,
-) result {
-	output, r := &tail{limit: tailBytes}, result{ran: true}
+func (v *visit) scan(ctx context.Context, s scenario.Step, at typing, hint <-chan sighting) result {
+	output, r, guest, from := &tail{limit: tailBytes}, result{ran: true}, at.guest, at.from
+	echoes, own := v.consoleOf(guest).keys.echoesAfter(at.earlier), len(linesOf(s.Type))
 	seen := &lines{see: func(line string) bool {
-		if len(typed) > 0 && strings.HasSuffix(line, typed[0]) {
-			typed = typed[1:]
-			return true
+		before, echo := echoes.strip(line)
+		if !echo {
+			_, _ = fmt.Fprintln(output, line) // a tail never fails
 		}
-		_, _ = fmt.Fprintln(output, line) // a tail never fails
 		switch {
-		case s.Forbid != nil && s.Forbid.MatchString(line):
+		case echo && own > 0: // what precedes a step's own line is no part of its answer
+			own--
+		case s.Forbid != nil && (echo && matchesBeside(s.Forbid, line, before) || !echo && s.Forbid.MatchString(line)):
 			r.verdict, r.reason = outcome.Fail, "the console shows "+verdict.Quote(line)
-		case s.Expect != nil && s.Expect.MatchString(line):
+		case s.Expect != nil && !echo && s.Expect.MatchString(line):
 			r.verdict = outcome.Pass
 		}
 		return r.verdict == ""

@@ -11,9 +11,13 @@ import (
 	"fermata/protocol/wait"
 )
 
-// The scripts of a detached load share a directory, which is another after each boot.
+// The scripts of a detached load share a directory, which is another after each boot. It is in memory, where
+// faults of disks do not reach it, unless logind may clear that (RemoveIPC) or a checkpoint has it in /tmp.
 const (
 	findDir = `read -r boot </proc/sys/kernel/random/boot_id; dir=${TMPDIR:-/tmp}/fermata-load-$boot-$index
+if [ -z "$TMPDIR" ] && ! [ -e "$dir" ] && [ -w /dev/shm ] && { [ -O /dev/shm ] || ! [ -d /run/systemd/system ]; }; then
+	dir=/dev/shm/${dir##*/}
+fi
 `
 	// launchScript begins the command $job in a session of its own, unless that runs or nobody has seen its end. It
 	// waits for that session, because the end of the login may kill what is still in the old one.

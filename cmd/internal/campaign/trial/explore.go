@@ -62,9 +62,9 @@ func Sign(ctx context.Context, s Stage, dir string) (outcome.Signature, error) {
 
 // sign enters what the consoles have shown since the rewind, and what the probes say now.
 func (v *visit) sign(ctx context.Context, signature outcome.Signature) error {
-	err := v.eachLine(ctx, func(guest, line string) {
+	err := v.eachOutput(ctx, func(guest, line string) {
 		for _, pattern := range v.File.Explore.Patterns {
-			if groups := pattern.FindStringSubmatch(line); groups != nil && !v.isEcho(line) {
+			if groups := pattern.FindStringSubmatch(line); groups != nil {
 				signature[guest+" "+pattern.String()] = oneLine(strings.Join(strings.Fields(strings.Join(groups[1:], " ")), " "))
 			}
 		}
@@ -94,29 +94,30 @@ func (v *visit) eachLine(ctx context.Context, see func(guest, line string)) (err
 	return err
 }
 
+// eachOutput is eachLine without all that may be the echo of a typed line.
+func (v *visit) eachOutput(ctx context.Context, see func(guest, line string)) error {
+	readers := map[string]*echoes{}
+	for _, guest := range v.Guests {
+		readers[guest] = v.consoleOf(guest).keys.echoesAfter(0)
+	}
+	return v.eachLine(ctx, func(guest, line string) {
+		if _, echo := readers[guest].strip(line); !echo && !readers[guest].keyboard.ends(line) {
+			see(guest, line)
+		}
+	})
+}
+
 // sometimes returns the patterns of "sometimes" that a console has shown. What cannot be read has not been shown.
 func (v *visit) sometimes(ctx context.Context) (shown []string) {
 	if len(v.File.Sometimes) == 0 {
 		return nil
 	}
-	_ = v.eachLine(ctx, func(_, line string) {
+	_ = v.eachOutput(ctx, func(_, line string) {
 		for _, pattern := range v.File.Sometimes {
-			if !slices.Contains(shown, pattern.String()) && pattern.MatchString(line) && !v.isEcho(line) {
+			if !slices.Contains(shown, pattern.String()) && pattern.MatchString(line) {
 				shown = append(shown, pattern.String())
 			}
 		}
 	})
 	return shown
-}
-
-// isEcho reports whether a line only repeats what a step has typed.
-func (v *visit) isEcho(line string) bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for typed := range v.echoes {
-		if strings.HasSuffix(line, typed) {
-			return true
-		}
-	}
-	return false
 }

@@ -107,6 +107,7 @@ func (c *course) noteCrash(guest, why string) {
 		Kind: outcome.CheckEvent, Guest: guest, Text: CrashCheck + ": " + why, Verdict: outcome.Fail,
 	}).AtUS
 	failed := outcome.Check{Name: CrashCheck, Guest: guest, Verdict: outcome.Fail, Reason: why, AtUS: at}
+	c.facts.Crashed = true
 	c.facts.Checks = slices.Insert(c.facts.Checks, 0, failed) // it explains the others
 }
 

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
+	"time"
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
@@ -39,6 +41,30 @@ func Prepare(ctx context.Context, s Stage, dir string, tell func(string)) error 
 		return err
 	}
 	return phase("setup", s.File.Setup, v.attempt)
+}
+
+// syncTime limits Sync.
+const syncTime = 2 * time.Minute
+
+// Sync has guests write their page caches to their disks. A fault that boots one would otherwise empty the files of the
+// setup, and an empty check passes. It only tells of a guest without a working login, because the setup needed none.
+func Sync(ctx context.Context, s Stage, guests []string, tell func(string)) error {
+	v := newVisit(ctx, s, 0, s.File.Seed, "")
+	defer v.close()
+	limited, cancel := context.WithTimeout(ctx, syncTime)
+	defer cancel()
+	step := scenario.Step{Run: "sync", Timeout: syncTime}
+	for i, r := range each(guests, func(guest string) result { return v.runInGuest(limited, step, guest) }) {
+		problem := fmt.Sprintf("cannot run sync in %s, so a fault may undo its setup: %s", guests[i], text.Shown(r.reason))
+		switch {
+		case r.passed() || ctx.Err() != nil:
+		case strings.HasPrefix(r.reason, noLogin):
+			tell(problem)
+		default:
+			return fault.New(fault.Unavailable, "%s", problem)
+		}
+	}
+	return ctx.Err()
 }
 
 func unprepared(f *scenario.File, phase string, s scenario.Step, r result) error {

@@ -36,12 +36,16 @@ type strike struct {
 	then      func()           // is called once it has struck; may be nil
 }
 
+// promptly is how soon after its pattern a fault must strike, for that to prove that somebody was at work.
+const promptly = time.Second
+
 func newStrike(f scenario.Fault) *strike {
 	s := &strike{report: outcome.Fault{Kind: f.Get("kind"), Text: f.String(), Settings: f}}
 	var err error
 	s.Strike, err = f.Strike()
-	s.facts = verdict.Fault{Text: s.report.Text, Triggered: s.When != nil, Boots: s.boots()}
+	s.facts = verdict.Fault{Text: s.report.Text, Boots: s.boots()}
 	s.facts.After = time.Duration(s.Fault.GetAfterMs()) * time.Millisecond
+	s.facts.Triggered = s.When != nil && s.At+s.facts.After <= promptly
 	s.facts.Lingers = s.Lasts() == 0 || s.boots()
 	s.fail(err)
 	return s

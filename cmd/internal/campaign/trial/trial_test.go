@@ -159,6 +159,43 @@ func TestConsoleChecks(t *testing.T) {
 	w.want(open, "dropped a part", "checks: [{in: a, forbid: panic}]")
 }
 
+func TestEcho_MatchesNoPattern(t *testing.T) {
+	const load = "load: [{in: a, type: false && echo DONE}, {in: a, at: 50ms, type: say over, expect: 'a: over'}]\n"
+	newWorld(t).want(open, "has not shown", load+"checks: [{in: a, expect: DONE, timeout: 200ms}]")
+	newWorld(t).want(pass, "", load+"checks: [{forbid: DONE}]")
+	newWorld(t).want(open, "no console has shown", load+passes, "{kind: reset, guests: a, when: DONE}")
+	for _, line := range []string{"lost say over", "lost -> say over"} {
+		w := newWorld(t)
+		w.print("a", line+"\n")
+		w.want(fail, line, load+"checks: [{forbid: 'lost.*over'}]")
+	}
+}
+
+func TestFault_LongAfterItsPatternNeedsALoad(t *testing.T) {
+	const text = passes + "duration: 1s\nload: [{in: a, type: say saved, expect: saved}]"
+	newWorld(t).want(open, "no load was at work", text, "{kind: reset, guests: a, when: saved, at: 2s}")
+}
+
+func TestHostCommands_KeepGoTestFromItsCache(t *testing.T) {
+	w := newWorld(t)
+	stored := filepath.Join(w.dir, "env")
+	must(t, os.WriteFile(stored, []byte("GOFLAGS=-tags=stored\n"), 0o600))
+	t.Setenv("GOENV", stored)
+	for own, want := range map[string]string{"": "-tags=stored", "-v": "-v"} {
+		t.Setenv("GOFLAGS", own)
+		w.want(pass, "", `checks: [{host: 'test "$(go env GOFLAGS)" = "-count=1 `+want+`"'}]`)
+	}
+}
+
+func TestSync_NamesGuestsInWhichItFails(t *testing.T) {
+	w := newWorld(t)
+	var told []string
+	must(t, trial.Sync(t.Context(), w.stage(passes), []string{"nobody"}, func(line string) { told = append(told, line) }))
+	if len(told) != 1 || !strings.HasPrefix(told[0], "cannot run sync in nobody") {
+		t.Errorf("it has told %q", told)
+	}
+}
+
 func TestForbidInTheLoad_SeesAllOfTheTrial(t *testing.T) {
 	newWorld(t).want(fail, "b: lost",
 		"load: [{forbid: 'b: lost', check: true}, {in: b, at: 50ms, type: say lost, expect: lost}]")
@@ -219,7 +256,7 @@ func TestPowerCut_IsWatchedUnlessThePlanWatchesItsGuest(t *testing.T) {
 }
 
 func TestTypedLoad_IsNotOneThatTheShellRefuses(t *testing.T) {
-	const flip, typed = "{kind: flip, guests: a}", "heal: [{in: a, expect: '42$'}]\n"
+	const flip, typed = "{kind: flip, guests: a}", "heal: [{in: a, type: say healed, expect: 'a: healed'}]\n"
 	w := newWorld(t)
 	w.print("a", "sh: echo: not found\n")
 	w.want(pass, "", passes+typed+"load: [{in: a, type: echo 42}]", flip)

@@ -47,7 +47,7 @@ func (l typedLoad) await(ctx context.Context) result {
 			cancel(errSilent)
 		}
 	})()
-	r := l.scan(ctx, l.step, l.guest, t.from, t.echo, nil)
+	r := l.scan(ctx, l.step, t, nil)
 	if r.verdict == outcome.Inconclusive && errors.Is(context.Cause(ctx), errSilent) {
 		return overdue(l.step, "the console has not shown "+verdict.Quote(l.step.Expect.String()), r.output)
 	}
@@ -62,7 +62,7 @@ func (l typedLoad) await(ctx context.Context) result {
 
 // scanSoFar looks for a forbidden line in an answer that is not complete.
 func (l typedLoad) scanSoFar(ctx context.Context, t typing) result {
-	r := l.scan(ctx, scenario.Step{Forbid: l.step.Forbid}, t.guest, t.from, t.echo, nil)
+	r := l.scan(ctx, scenario.Step{Type: l.step.Type, Forbid: l.step.Forbid}, t, nil)
 	if r.passed() {
 		return cutShort("")
 	}
@@ -94,8 +94,9 @@ func (v *visit) typedLoads(ctx context.Context) (keys []string) {
 	for _, key := range slices.Sorted(maps.Keys(typed)) {
 		var index int
 		_, _ = fmt.Sscan(key, &index) // start has written it
-		t, ends := typed[key], scenario.Step{Forbid: v.File.Load[index-1].Expect}
-		if ends.Forbid == nil || v.scan(ctx, ends, t.guest, t.from, t.echo, nil).passed() {
+		load := v.File.Load[index-1]
+		t, ends := typed[key], scenario.Step{Type: load.Type, Forbid: load.Expect}
+		if ends.Forbid == nil || v.scan(ctx, ends, t, nil).passed() {
 			keys = append(keys, key)
 		}
 	}

@@ -44,7 +44,6 @@ type visit struct {
 	timeline []outcome.Event      // guarded by mu
 	facts    verdict.Facts        // without the faults; guarded by mu
 	typed    map[string]typing    // the carried loads that are at work at consoles; guarded by mu
-	echoes   map[string]bool      // all lines that were typed; guarded by mu
 	boots    map[string]boot      // guarded by mu
 }
 
@@ -56,7 +55,7 @@ func newVisit(ctx context.Context, s Stage, trial int, seed uint64, dir string) 
 			"FERMATA_CLUSTER": s.Cluster, "FERMATA_TRIAL": decimal(trial), "FERMATA_SEED": decimal(seed),
 		},
 		logins: map[account]*login{}, consoles: map[string]*console{}, stopped: map[string]time.Time{},
-		typed: map[string]typing{}, boots: map[string]boot{}, echoes: map[string]bool{},
+		typed: map[string]typing{}, boots: map[string]boot{},
 	}
 	v.life, v.leave = context.WithCancel(context.WithoutCancel(ctx))
 	return v

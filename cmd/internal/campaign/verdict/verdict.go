@@ -30,6 +30,7 @@ type Facts struct {
 	HasLoad      bool // the file has one, although it may not have begun
 	Disturbed    bool // faults have preceded the trial
 	ChecksFollow bool // in other trials
+	Crashed      bool // a guest has
 }
 
 // Load is one run of a step of the load, in one guest or on the host.
@@ -50,7 +51,7 @@ type Fault struct {
 	From, To time.Duration
 	After    time.Duration // it strikes that long after From
 
-	Triggered bool // a console has shown its pattern, so somebody was at work
+	Triggered bool // a console has just shown its pattern, so somebody was at work
 	Lingers   bool // a load that comes after its end still meets its effect
 	Boots     bool // its targets lose their memory, and what is typed while they boot
 
@@ -121,6 +122,8 @@ func (f Facts) apartFromDoubtedLoads() (outcome.Verdict, string) {
 		return outcome.Inconclusive, fmt.Sprintf("%s (which may be the cause of %s)", lost[0], failed)
 	case len(lost) > 0:
 		return outcome.Inconclusive, lost[0]
+	case failed != "" && !f.Crashed && f.missingLoad() != "":
+		return outcome.Inconclusive, fmt.Sprintf("%s (which may be the cause of %s)", f.missingLoad(), failed)
 	case failed != "" && len(f.Doubts) > 0:
 		return outcome.Fail, fmt.Sprintf("%s (after %s)", failed, f.Doubts[0])
 	case failed != "":
@@ -170,21 +173,37 @@ func (f Facts) missedFault() string {
 // brokenLoad finds a load that has not run, or whose failure no fault explains.
 func (f Facts) brokenLoad() string {
 	for _, l := range f.Loads {
-		explains := func(fault Fault) bool { return fault.Problem == "" && fault.From <= l.To }
 		switch {
 		case !l.Ran:
 			return Describe("load", l.Name, l.Guest, l.Failure)
-		case l.Failure != "" && !f.Disturbed && !slices.ContainsFunc(f.Faults, explains):
+		case l.Failure != "" && !f.explains(l):
 			return Describe("load", l.Name, l.Guest, "it has failed before any fault: "+l.Failure)
 		}
 	}
 	return ""
 }
 
+// missingLoad finds a load that could not run, and not because of a fault. A check may then only lack its data.
+func (f Facts) missingLoad() string {
+	for _, l := range f.Loads {
+		if !l.Ran && (!f.explains(l) || f.Faultless[l.Name].Failure != "") {
+			return Describe("load", l.Name, l.Guest, l.Failure)
+		}
+	}
+	return ""
+}
+
+// explains reports whether a fault may be why a load has failed.
+func (f Facts) explains(l Load) bool {
+	precedes := func(fault Fault) bool { return fault.Problem == "" && fault.From <= l.To }
+	return f.Disturbed || slices.ContainsFunc(f.Faults, precedes)
+}
+
 // idleFault finds a fault that has struck while no load was at work.
 func (f Facts) idleFault() string {
 	for _, fault := range f.Faults {
-		meets := func(l Load) bool { return f.lastsUntil(l, fault.From) && (l.From <= fault.To || fault.Lingers) }
+		strikes := fault.From + fault.After
+		meets := func(l Load) bool { return f.lastsUntil(l, strikes) && (l.From <= fault.To || fault.Lingers) }
 		if f.HasLoad && !fault.Triggered && !slices.ContainsFunc(f.Loads, meets) {
 			return Describe("fault", fault.Text, "",
 				`no load was at work meanwhile; aim it with "when", or add "wait" to a load that goes on in the background`)

@@ -47,6 +47,7 @@ func TestOf(t *testing.T) {
 	typed := func(f facts) { f.Loads[0].Guest, f.Loads[0].To, f.Loads[0].Endless = "a", 11, true }
 	boots := func(f facts) { f.Faults[0].Boots, f.Faults[0].Lingers = true, true }
 	again := func(f facts) { f.Faults = append(f.Faults, verdict.Fault{Text: "later", From: 40, To: 45, Hits: 1}) }
+	absent := func(f facts) { f.Loads[0].Ran, f.Loads[0].To, f.Loads[0].Failure = false, 11, "not found" }
 	type change = func(facts)
 	for name, tc := range map[string]struct {
 		changes []change
@@ -71,6 +72,12 @@ func TestOf(t *testing.T) {
 		"a load after earlier faults":   {[]change{breaks, noFaults, disturbed, alone("")}, pass, ""},
 		"which may be broken":           {[]change{breaks, noFaults, disturbed}, open, "never seen"},
 		"a broken load, a failed check": {[]change{breaks, fails}, fail, "audit"},
+
+		"a check without its load":   {[]change{absent, fails}, open, "not found (which may be the cause"},
+		"that a fault may stop":      {[]change{absent, early, fails}, fail, "audit"},
+		"but that cannot run alone":  {[]change{absent, early, alone("no"), fails}, open, "not found"},
+		"or whose guest has crashed": {[]change{absent, fails, func(f facts) { f.Crashed = true }}, fail, "audit"},
+		"a cut long after the load":  {[]change{func(f facts) { f.Faults[0].After = 40 }}, open, "no load was at work"},
 
 		"a load without a result":  {[]change{pending}, open, "never seen at work"},
 		"that works alone":         {[]change{pending, alone("")}, pass, ""},

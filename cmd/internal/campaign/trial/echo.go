@@ -1,0 +1,116 @@
+package trial
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// keyboard remembers the lines that were typed at a console.
+type keyboard struct {
+	mu    sync.Mutex
+	lines []string // only grows; guarded by mu
+}
+
+// add returns the number of earlier lines.
+func (k *keyboard) add(input string) (earlier int) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	earlier = len(k.lines)
+	k.lines = append(k.lines, linesOf(input)...)
+	return earlier
+}
+
+func linesOf(input string) []string {
+	return strings.FieldsFunc(input, func(c rune) bool { return c == '\n' })
+}
+
+// ends reports whether a line ends with one that was typed, and so may be its echo after any prompt.
+func (k *keyboard) ends(line string) bool {
+	return slices.ContainsFunc(k.typed(), func(typed string) bool { return strings.HasSuffix(line, typed) })
+}
+
+func (k *keyboard) typed() []string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.lines
+}
+
+// echoes tells the echo of typed lines from the output of programs, for one reader of a console. A terminal echoes each
+// line once. A line editor may show it again after its prompt, and break it at the terminal's width.
+type echoes struct {
+	keyboard *keyboard
+	known    int            // lines of the keyboard that are in due
+	due      map[string]int // how many echoes of a line are still to come
+	rest     string         // of an echo that was broken
+}
+
+// echoesAfter is for a reader that begins when so many lines had been typed.
+func (k *keyboard) echoesAfter(earlier int) *echoes {
+	e := &echoes{keyboard: k, known: earlier, due: map[string]int{}}
+	for _, line := range k.typed()[:earlier] {
+		e.due[line] = 0
+	}
+	return e
+}
+
+// mayBeBroken reports whether a line can fill a terminal, and has enough text after its prompt to rule out chance.
+func mayBeBroken(line, text string) bool { return len(line) >= 40 && len(text) >= 8 }
+
+var (
+	promptEnd = regexp.MustCompile(`[#$>%] `)
+	// unwrap removes what readline writes where a line wraps.
+	unwrap = strings.NewReplacer(" \r", "", "\r", "")
+)
+
+// strip must see each line of the console once. Of an echo, it returns what a program may have printed before it.
+func (e *echoes) strip(line string) (output string, echo bool) {
+	for _, typed := range e.keyboard.typed()[e.known:] {
+		e.due[typed]++
+		e.known++
+	}
+	shown := unwrap.Replace(line)
+	if rest, continues := strings.CutPrefix(e.rest, shown); continues && shown != "" {
+		e.rest = rest
+		return "", true
+	}
+	longest := ""
+	for typed, due := range e.due {
+		if due > 0 && len(typed) > len(longest) && strings.HasSuffix(shown, typed) {
+			longest = typed
+		}
+	}
+	for _, prompt := range promptEnd.FindAllStringIndex(shown, -1) {
+		if after := shown[prompt[1]:]; len(after) >= len(longest) && e.begins(after, mayBeBroken(shown, after)) {
+			return shown[:prompt[0]], true
+		}
+	}
+	if longest == "" {
+		return line, false
+	}
+	e.due[longest]--
+	return strings.TrimSuffix(shown, longest), true
+}
+
+// begins reports whether the text after a prompt is a typed line or, if it may be broken, the beginning of one. Of
+// several, it prefers the first that is due.
+func (e *echoes) begins(text string, broken bool) bool {
+	found := ""
+	for _, typed := range e.keyboard.typed()[:e.known] {
+		if fits := typed == text || broken && strings.HasPrefix(typed, text); fits && e.due[found] == 0 {
+			found = typed
+		}
+	}
+	if found != "" {
+		e.due[found], e.rest = max(e.due[found]-1, 0), found[len(text):]
+	}
+	return found != ""
+}
+
+// matchesBeside reports whether a pattern matches the line of an echo, and the echo does not explain that. So output
+// that only looks like an echo hides no forbidden text.
+func matchesBeside(pattern *regexp.Regexp, line, before string) bool {
+	return pattern.MatchString(line) &&
+		(before != "" && pattern.MatchString(before) || !pattern.MatchString(strings.TrimPrefix(line, before)))
+}
