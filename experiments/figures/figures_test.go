@@ -111,11 +111,11 @@ c
 
 func TestFill_RefusesWhatItCannotFill(t *testing.T) {
 	kept := measured(t, "recovery", result.Machine{}, `[{"lease_s": 10, "renamed_s": 1, "answered_s": 1}]`)
-	kept["tcp"] = kept["recovery"]
+	kept["kernel"] = kept["recovery"]
 	for name, want := range map[string]string{
 		"recovery":  `nothing for the column "noticed, s"`,
 		"headlines": "floor.json has no figure",
-		"tcp":       "nothing for the line",
+		"kernel":    "nothing for the line",
 		"typo":      "no such table",
 	} {
 		_, err := pages[1].fill("<!--"+name+"-->\n<!--end-->\n", kept)

@@ -20,7 +20,7 @@ func headlines(kept results) (string, error) {
 	const writer, restarts = "order=random;vcpus=1;method=", "arm=checkpoints and restarts"
 	pause, lost := median("pause_ms"), median("lost_ms")
 	back := func(arm string) string {
-		return figure("restart", "memory_mib=4096;arm="+arm, medianIn(1000, "values"))
+		return figure("defaults", "memory_mib=4096;arm="+arm, medianIn(1000, "values"))
 	}
 	list := fmt.Sprintf(
 		`- A checkpoint pauses one idle guest for %s ms. Eight that exchange datagrams pause for %s ms each.
@@ -34,7 +34,7 @@ func headlines(kept results) (string, error) {
 		figure("floor", "case=one guest", pause), figure("floor", "case=8 guests", pause),
 		figure("lostwork", writer+"auto", lost),
 		figure("lostwork", writer+"background-snapshot", lost),
-		back("restart --lazy"), back("restart, until all is loaded"), back("bare QEMU, memory in place"),
+		back("restart, first on its node"), back("restart, until all is loaded"), back("bare QEMU, memory in place"),
 		figure("loss", restarts, largest("checkpoints")), figure("loss", restarts, largest("restarts")),
 		figure("loss", restarts, sum("lost", "doubled", "reordered")), figure("loss", restarts, sum("sent")),
 		figure("recovery", "lease_s=10", median("answered_s")))

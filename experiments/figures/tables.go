@@ -2,6 +2,20 @@ package main
 
 // details holds the tables beside the results, by the names of their blocks.
 var details = map[string]table{
+	"restart": {result: "restart", command: "restart -parts sizes -memory 512,4096 -n 2", named: []line{
+		{"`fermata rollback`, repeated", "arm=rollback, repeated"},
+		{"`fermata restart --lazy`", "arm=restart --lazy"},
+		{"until all its memory has arrived", "arm=restart, until all is loaded"},
+		{"`fermata restart --eager`", "arm=restart --eager"},
+		{"QEMU with nothing to load", "arm=bare QEMU, memory in place"},
+		{"QEMU's mapped-ram", "arm=mapped-ram"},
+		{"QEMU's `-incoming`", "arm=-incoming"},
+		{"QEMU's `-loadvm`", "arm=-loadvm"},
+	}, columns: []column{
+		{"512 MiB, ms", only("memory_mib=512", spread("values"))},
+		{"4 GiB, ms", only("memory_mib=4096", spread("values"))},
+		{"n", only("memory_mib=4096", samples("values"))},
+	}},
 	"steady": {result: "steady", command: "tiers", by: []string{"figure"},
 		where: "figure=rounds a second|tier, MiB|etcd, MiB|daemons, MiB|answer outside, ms", columns: []column{
 			{"figure", label("figure")},
@@ -92,6 +106,18 @@ var details = map[string]table{
 			{"MTBF known", only("month.learnt=false", spread("month.over_daly"))},
 			{"MTBF learnt", only("month.learnt=true", spread("month.over_daly"))},
 		}},
+	"tcp": {result: "tcp", command: "tcp -arms taps,default,1500,bridged", named: []line{
+		{"plain QEMU on a Linux bridge", "arm=taps"},
+		{"Fermata's network, between two nodes", "arm=default"},
+		{"the same with `mtu: 1500`", "arm=1500"},
+		{"Fermata's guests on a bridge of one node", "arm=bridged"},
+	}, columns: []column{
+		{"TCP, MB/s", spread("mb_per_s")},
+		{"round trip, µs", spread("round_trip_us")},
+		{"n", samples("mb_per_s")},
+		{"MPI job, s", spread("mpi_s")},
+		{"n", samples("mpi_s")},
+	}},
 	"bare": {result: "bare", command: "tcp -arms bare-taps,bare-default -n 9", named: []line{
 		{"Linux bridge", "arm=bare-taps"},
 		{"Fermata", "arm=bare-default"},
