@@ -204,7 +204,8 @@ func (a *adviser) restarts() {
 }
 
 func (a *adviser) fabric() {
-	farAhead := a.FabricRate.N > 0 && a.KernelRate.Median > 2*a.FabricRate.Median // even one round shows that
+	// Even one round shows such a difference.
+	farAhead := min(a.FabricRate.N, a.KernelRate.N) > 0 && a.KernelRate.Median > 2*a.FabricRate.Median
 	if farAhead || exceeds(a.KernelRate, a.FabricRate) {
 		a.say("transport", "kernel carries %s MiB/s, and switch %s MiB/s. Write transport: auto for busy networks.",
 			number(a.KernelRate.Median), number(a.FabricRate.Median))
