@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
 	"gvisor.dev/gvisor/pkg/tcpip/adapters/gonet"
 	"gvisor.dev/gvisor/pkg/tcpip/network/ipv4"
 
@@ -107,6 +108,7 @@ func TestSitePort_ResetsConnectionsOfAnEarlierGateway(t *testing.T) {
 			pid := gateways(t)[0] // it neither says goodbye, nor gives up its socket
 			must(t, syscall.Kill(pid, syscall.SIGSTOP))
 			defer func() { must(t, syscall.Kill(pid, syscall.SIGKILL)) }()
+			must(t, unix.Waitid(unix.P_PID, pid, nil, unix.WSTOPPED|unix.WNOWAIT, nil)) // its threads run on until then
 			r.start()
 			if err := ping(old); err == nil || !strings.Contains(err.Error(), "reset") {
 				t.Errorf("the old connection: %v, want a reset", err)
