@@ -122,10 +122,10 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 		return err
 	}
 	networks, err := k.Wire.BuildNetworks(ctx, c, req)
-	defer networks.Close()
 	if err != nil {
 		return err
 	}
+	defer networks.Close()
 	g, gctx := crew.New(ctx)
 	for _, b := range builders {
 		b.reader, b.packs, b.loading, b.secret = source.Reader, req.Packs, loading, req.LoginSecret

@@ -42,8 +42,7 @@ func KernelCards(guests ...*api.GuestSpec) (cards []*api.NICSpec) {
 	return cards
 }
 
-// BuildNetworks builds the networks of a request that have the transport kernel. The caller must close the result, also
-// after an error.
+// BuildNetworks builds the networks of a request that have the transport kernel. The caller must close the result.
 //
 // Preconditions: the cluster has the request's record, and its guests have the machines that they take over.
 func (w *Wire) BuildNetworks(ctx context.Context, c *guest.Cluster, req *api.CreateGuestsRequest) (Networks, error) {
@@ -68,7 +67,8 @@ func (w *Wire) BuildNetworks(ctx context.Context, c *guest.Cluster, req *api.Cre
 			Cluster: c.Name, Network: card.Network, Epoch: req.Epoch, Underlay: underlay, Peers: kernelPeers(req, card.Network),
 		}
 		if err := n.space.Build(ctx, plan); err != nil {
-			return n, err
+			n.Close()
+			return Networks{}, err
 		}
 	}
 	return n, nil
