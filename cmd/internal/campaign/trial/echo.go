@@ -86,6 +86,10 @@ func (e *echoes) strip(line string) (output string, echo bool) {
 			return shown[:prompt[0]], true
 		}
 	}
+	// The prompt may precede the rewind, or the place where the reader has begun.
+	if _, whole := e.due[shown]; !whole && e.begins(shown, mayBeBroken(shown, shown)) {
+		return "", true
+	}
 	if longest == "" {
 		return line, false
 	}

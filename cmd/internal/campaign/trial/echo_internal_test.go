@@ -15,6 +15,7 @@ func TestEchoes_LeaveOnlyTheOutput(t *testing.T) {
 		"after half a line":    {"echo hi", "BUG: lostecho hi", "BUG: lost"},
 		"with a redirection":   {"cat > go\ngo", "cat > go\ngo\ngo", "||go"},
 		"broken by BusyBox":    {long, "# " + long[:78] + "\nlog\n" + long[78:158] + "\n" + long[158:], "|log||"},
+		"after an old prompt":  {long, long[:76] + "\n" + long[76:156] + "\n" + long[156:] + "\nDONE", "|||DONE"},
 		"wrapped by readline":  {long, "$ " + long[:78] + " \r" + long[78:] + "\nDONE", "|DONE"},
 		"without any keyboard": {"", "# \n\nhi", "# ||hi"},
 	} {
