@@ -157,7 +157,7 @@ setup: [{run: echo exit 7 >/tmp/check}]
 load:
   - {type: "false `+strings.Repeat("x", 160)+` && echo BUG"}
   - {at: 2s, run: echo acked >/dev/console}
-plans: [{faults: [{kind: kill, guests: g1, when: ^acked, for: 1s}]}]
+plans: [{faults: [{kind: kill, guests: g1, when: acked$, for: 1s}]}]
 heal: [{run: "true", timeout: 3m}]
 checks: [{forbid: BUG}, {run: "sh /tmp/check; test $? = 7"}]
 confirm: 0
