@@ -47,7 +47,7 @@ func Prepare(ctx context.Context, s Stage, dir string, tell func(string)) error 
 const syncTime = 2 * time.Minute
 
 // Sync has guests write their page caches to their disks. A fault that boots one would otherwise empty the files of the
-// setup, and an empty check passes. It only tells of a guest without a working login, because the setup needed none.
+// setup, and an empty check passes. If Sync cannot log in to a guest, it warns and continues.
 func Sync(ctx context.Context, s Stage, guests []string, tell func(string)) error {
 	v := newVisit(ctx, s, 0, s.File.Seed, "")
 	defer v.close()
