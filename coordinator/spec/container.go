@@ -25,7 +25,8 @@ const (
 	minChanges     = 64 << 20
 	// minContainerMemory lets a distribution's kernel unpack itself and the RAM disk. With less, it resets for ever.
 	minContainerMemory = 128 << 20
-	maxWords           = 1024 // of a command, and of the variables
+	maxWords           = 1024        // of a command, and of the variables
+	maxArgument        = 128<<10 - 1 // MAX_ARG_STRLEN of Linux, without the final NUL
 	// maxContainerCmdline leaves room for the parameters that every container gets.
 	maxContainerCmdline = maxCmdline - 128
 	// implicitNetwork is that of containers in a file without networks.
@@ -46,6 +47,24 @@ type Container struct {
 	NoTerminal  bool          // the program has no input, and a pipe to the console
 	StopSignal  string        // a name or a number; empty: the image's
 	StopTimeout time.Duration // between that signal and SIGKILL; 0: ten seconds
+
+	// Recipes store a Container as JSON, and older releases refuse fields that they do not know.
+
+	Service      string            `json:",omitzero"` // its name in a Compose file
+	NoEntrypoint bool              `json:",omitzero"` // the arguments run without the image's entry point
+	Restart      string            `json:",omitzero"` // see RestartNo; empty: the guest ends with its program
+	Health       Health            `json:",omitzero"`
+	DependsOn    []Dependency      `json:",omitzero"`
+	Mounts       []Mount           `json:",omitzero"`
+	Ports        []Port            `json:",omitzero"`
+	Hostname     string            `json:",omitzero"` // empty: the guest's name
+	ExtraHosts   []string          `json:",omitzero"` // NAME=ADDRESS
+	Ulimits      map[string]Ulimit `json:",omitzero"`
+	Sysctls      map[string]string `json:",omitzero"`
+	ShmBytes     uint64            `json:",omitzero"` // 0: half of the memory
+	ReadOnly     bool              `json:",omitzero"` // only mounts can be written to
+	Groups       []string          `json:",omitzero"` // further ones of the user
+	Limits       Limits            `json:",omitzero"`
 }
 
 // HasContainers reports whether a guest is still a Container.
@@ -77,7 +96,9 @@ func decodeContainer(at place) *Container {
 		return c
 	}
 	f, _ := at.fields("image", "command", "args", "env", "user", "dir", "disk", "app", "terminal", "stop_signal",
-		"stop_timeout")
+		"stop_timeout", "service", "entrypoint", "restart", "health", "depends_on", "mounts", "ports", "hostname",
+		"extra_hosts", "ulimits", "sysctls", "shm_size", "read_only", "groups", "limits")
+	c.decodeService(f)
 	if p, given := f["image"]; given {
 		c.Image = p.containerImage()
 	} else {
@@ -97,7 +118,7 @@ func decodeContainer(at place) *Container {
 		c.Args = p.arguments()
 	}
 	if p, given := f["env"]; given {
-		c.Env = p.variables()
+		c.Env = p.variables(c.Service != "")
 	}
 	if p, given := f["user"]; given {
 		c.User, _ = p.argument()
@@ -149,8 +170,16 @@ func (p place) containerImage() string {
 	return transport + path
 }
 
+// longText is text for a value that may be longer than a path.
+func (p place) longText(limit int) (string, bool) {
+	if p.Is(yaml.ScalarNode) && p.Node.ShortTag() == "!!str" {
+		return p.Text(limit)
+	}
+	return p.text()
+}
+
 func (p place) argument() (string, bool) {
-	word, ok := p.text()
+	word, ok := p.longText(maxArgument)
 	if strings.ContainsRune(word, 0) {
 		p.problem("has a NUL character")
 	}
@@ -167,15 +196,15 @@ func (p place) arguments() []string {
 	return words
 }
 
-// variables reads a mapping, or a list of NAME=VALUE.
-func (p place) variables() (all []string) {
+// variables reads a mapping, or a list of NAME=VALUE. If they are final, Compose has expanded them already.
+func (p place) variables(final bool) (all []string) {
 	add := func(at place, variable string) {
 		name, value, valid := strings.Cut(variable, "=")
-		if !valid || !variableForm.MatchString(name) {
+		if !valid || name == "" || !final && !variableForm.MatchString(name) {
 			at.problem("want NAME=VALUE or NAME: VALUE, where NAME has letters, digits and _")
 		}
 		for _, m := range reference.FindAllStringSubmatch(value, -1) { // others may be meant as they are
-			if _, ours := (variables{}).value(m[1]); ours || m[1] == name {
+			if _, ours := (variables{}).value(m[1]); !final && (ours || m[1] == name) {
 				at.problem("$%s would not be expanded here; set the variable in a command for sh, which has $HOSTNAME", m[1])
 			}
 		}
@@ -200,18 +229,38 @@ func (p place) variables() (all []string) {
 
 // fileContainer is the canonical form.
 type fileContainer struct {
-	Image   string    `yaml:"image"`
-	Command []string  `yaml:"command,omitempty"`
-	Args    *[]string `yaml:"args,omitempty"` // an empty list drops those of the image
-	Env     []string  `yaml:"env,omitempty"`
-	User    string    `yaml:"user,omitempty"`
-	Dir     string    `yaml:"dir,omitempty"`
-	Disk    string    `yaml:"disk"`
+	Image   string      `yaml:"image"`
+	Command []verbatim  `yaml:"command,omitempty"`
+	Args    *[]verbatim `yaml:"args,omitempty"` // an empty list drops those of the image
+	Env     []verbatim  `yaml:"env,omitempty"`
+	User    string      `yaml:"user,omitempty"`
+	Dir     string      `yaml:"dir,omitempty"`
+	Disk    string      `yaml:"disk"`
 
 	App         string        `yaml:"app,omitempty"`
 	Terminal    *bool         `yaml:"terminal,omitempty"`
 	StopSignal  string        `yaml:"stop_signal,omitempty"`
 	StopTimeout time.Duration `yaml:"stop_timeout,omitempty"`
+
+	Service fileService `yaml:",inline"`
+}
+
+// verbatim is a text that is never written as a block. The library cannot read all blocks that it writes.
+type verbatim string
+
+// MarshalYAML implements yaml.Marshaler.
+func (v verbatim) MarshalYAML() (any, error) {
+	if strings.Contains(string(v), "\n") {
+		return &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: string(v)}, nil
+	}
+	return string(v), nil
+}
+
+func verbatims(texts []string) (all []verbatim) {
+	for _, text := range texts {
+		all = append(all, verbatim(text))
+	}
+	return all
 }
 
 func (c *Container) file() *fileContainer {
@@ -219,14 +268,15 @@ func (c *Container) file() *fileContainer {
 		return nil
 	}
 	f := &fileContainer{
-		Image: c.Image, Command: c.Command, Env: c.Env, User: c.User, Dir: c.Dir, Disk: formatSize(c.DiskBytes),
+		Image: c.Image, Command: verbatims(c.Command), Env: verbatims(c.Env), User: c.User, Dir: c.Dir,
+		Disk: formatSize(c.DiskBytes), Service: c.fileService(),
 		App: c.App, StopSignal: c.StopSignal, StopTimeout: c.StopTimeout,
 	}
 	if c.NoTerminal {
 		f.Terminal = new(false)
 	}
 	if c.Args != nil {
-		f.Args = &c.Args
+		f.Args = new(verbatims(c.Args))
 	}
 	return f
 }
@@ -236,10 +286,17 @@ func (c *Container) bytes() (n int) {
 	if c == nil {
 		return 0
 	}
-	for _, word := range slices.Concat(c.Command, c.Args, c.Env, []string{c.Image, c.User, c.Dir}) {
+	for _, word := range slices.Concat(c.Command, c.Args, c.Env, c.Health.Test, c.ExtraHosts, c.Groups,
+		[]string{c.Image, c.User, c.Dir}) {
 		n += len(word) + len("- ")
 	}
-	return n
+	for _, m := range c.Mounts {
+		n += len(m.Source) + len(m.Content) + len(m.Target) + len("- target: ")
+	}
+	for name, value := range c.Sysctls {
+		n += len(name) + len(value)
+	}
+	return n + len("- guest: ")*(len(c.Ports)+len(c.DependsOn))
 }
 
 // completeContainer gives a container what its init needs, and finds the keys that contradict it.

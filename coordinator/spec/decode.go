@@ -299,6 +299,7 @@ func (s *Spec) decodeGuests(at, defaults place) {
 		}
 	}
 	pins.check()
+	s.connectDependencies(unique.names)
 }
 
 // adoptedEntry reads the socket of an adopted guest's QEMU. Defaults do not apply, because

@@ -36,6 +36,8 @@ const (
 	Freeze     = "freeze"
 	DiskWatch  = "disk-watch"
 	LoseWrites = "lose-writes"
+
+	KillProcess = "kill-process"
 )
 
 // The ways in which a power cut tears unflushed writes. Each says what survives.

@@ -71,6 +71,29 @@ const Prefix = "fermata-init: "
 // that was written.
 const Crashes = Prefix + "the guest is about to crash"
 
+// Fails is like Crashes for a guest that stays: its program has ended with a failure that no fault has caused, and is
+// not started again.
+const Fails = Prefix + "the program has failed"
+
+// Broken is the line that precedes the reason why the init could not set a Service up. Its program has not run in this
+// boot. The kernel panics later, and there is no line Crashes.
+const Broken = Prefix + "the container cannot be set up"
+
+// Restarts begins the line which says why the program is started again.
+const Restarts = Prefix + "restarting: "
+
+// HealthArgument makes the init's program run the health check now, and print what it has found. Any user may call it.
+// Further arguments are TCP ports. If there is no check, one of them has to listen.
+const HealthArgument = "health"
+
+// The exit statuses of HealthArgument.
+const (
+	HealthGood   = 0 // the program runs and passes, or it has ended for good with status 0
+	HealthNotYet = 1
+	HealthNoPort = 2 // it runs and has no check, but none of the ports listens
+	HealthFailed = 3 // it has ended for good with a failure, or a dependency has
+)
+
 // Use says what a guest is for. That decides what happens when its program ends.
 type Use string
 
