@@ -95,13 +95,16 @@ func closestMachine(wanted string, known []string) string {
 func unfit(s *spec.Spec, nodes []*api.NodeInfo, where map[string]string) (map[string][]string, error) {
 	all := map[string][]string{}
 	var problems []string
-	tunnel := tunnelOf(s, nodes, where)
+	tunnel, gatewayNeeds := tunnelOf(s, nodes, where), s.GatewayNeeds()
 	for _, g := range s.Guests {
 		place := g.Node
 		if on, given := where[g.Name]; given {
 			place = on
 		}
 		reason, candidates, needs := "", 0, g.Needs()
+		if s.HasGateway(g) {
+			needs = append(needs, gatewayNeeds...)
+		}
 		for _, n := range nodes {
 			if place != "" && place != n.GetName() {
 				continue

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"go.yaml.in/yaml/v3"
@@ -66,6 +67,9 @@ type (
 		Network string `yaml:"network"`
 		Name    string `yaml:"name"`
 		MAC     string `yaml:"mac"`
+
+		Aliases []string `yaml:"aliases,omitempty,flow"`
+		Address string   `yaml:"address,omitempty"`
 	}
 )
 
@@ -123,6 +127,9 @@ func (g *Guest) leastBytes() int {
 	for _, d := range g.Disks {
 		n += len(d.Path)
 	}
+	for _, card := range g.NICs {
+		n += len(card.Aliases)
+	}
 	n += g.CloudInit.bytes() + g.Container.bytes()
 	if g.Hooks != nil {
 		for _, word := range slices.Concat(g.Hooks.Before, g.Hooks.After) {
@@ -151,7 +158,11 @@ func fileDisks(g *Guest) (out []fileDisk) {
 
 func fileNICs(g *Guest) (out []fileNIC) {
 	for _, n := range g.NICs {
-		out = append(out, fileNIC{Network: n.Network, Name: n.Name, MAC: n.MAC})
+		card := fileNIC{Network: n.Network, Name: n.Name, MAC: n.MAC, Aliases: strings.Fields(n.Aliases)}
+		if n.Address.IsValid() {
+			card.Address = n.Address.String()
+		}
+		out = append(out, card)
 	}
 	return out
 }

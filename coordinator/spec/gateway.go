@@ -18,6 +18,7 @@ const (
 	// firstListen keeps specifications away from the ports that only root may open.
 	firstListen = 1024
 	lastPort    = 65535
+	natAuto     = "auto"
 )
 
 // Gateway gives the guests of a network addresses and names, and lets operators log in.
@@ -25,6 +26,8 @@ type Gateway struct {
 	Subnet   netip.Prefix
 	NAT      bool // guests can open connections to the addresses that the site allows
 	Forwards []Forward
+
+	NATIfOffered bool // with NAT: on a node that allows none, the guests do without
 }
 
 // Forward leads from a TCP port of a guest's node to a port of the guest.
@@ -37,7 +40,7 @@ type Forward struct {
 // fileGateway is the canonical form of a Gateway.
 type fileGateway struct {
 	Subnet   string    `yaml:"subnet"`
-	NAT      bool      `yaml:"nat,omitempty"`
+	NAT      any       `yaml:"nat,omitempty"` // true or natAuto
 	Forwards []Forward `yaml:"forward,omitempty"`
 }
 
@@ -45,7 +48,13 @@ func (g *Gateway) file() *fileGateway {
 	if g == nil {
 		return nil
 	}
-	return &fileGateway{Subnet: g.Subnet.String(), NAT: g.NAT, Forwards: g.Forwards}
+	f := &fileGateway{Subnet: g.Subnet.String(), Forwards: g.Forwards}
+	if g.NAT && g.NATIfOffered {
+		f.NAT = natAuto
+	} else if g.NAT {
+		f.NAT = true
+	}
+	return f
 }
 
 // leadsOut reports whether the guests can talk to anybody but the operator through the gateway, which may be nil.
@@ -56,7 +65,7 @@ func (g *Gateway) forBranch() *Gateway {
 	if g == nil {
 		return nil
 	}
-	return &Gateway{Subnet: g.Subnet, NAT: g.NAT}
+	return &Gateway{Subnet: g.Subnet, NAT: g.NAT, NATIfOffered: g.NATIfOffered}
 }
 
 // gateway reads the gateway of the network with this index: true, false or a mapping.
@@ -75,7 +84,8 @@ func (p place) gateway(index int) *Gateway {
 		}
 	}
 	if at, given := f["nat"]; given {
-		g.NAT = at.boolean()
+		g.NATIfOffered = at.Is(yaml.ScalarNode) && at.Node.Value == natAuto
+		g.NAT = g.NATIfOffered || at.boolean()
 	}
 	if at, given := f["forward"]; given {
 		for _, item := range at.items(maxForwards) {
@@ -142,8 +152,8 @@ func (s *Spec) gatewayProblems() (problems []string) {
 				problem("subnet %s overlaps that of network %s", n.Gateway.Subnet, other.Name)
 			}
 		}
-		hosts := s.hosts(n)
-		if room := subnet.Room(n.Gateway.Subnet); len(hosts) > room {
+		hosts, room := s.hosts(n)
+		if len(hosts) > room {
 			problem("subnet %s has room for %d cards, but there are %d", n.Gateway.Subnet, room, len(hosts))
 		}
 		for _, h := range hosts {
@@ -164,19 +174,6 @@ func (s *Spec) gatewayProblems() (problems []string) {
 	return problems
 }
 
-// hosts returns the cards on a network with a gateway.
-func (s *Spec) hosts(n Network) (all []*api.GatewayHost) {
-	for _, g := range s.Guests {
-		for _, card := range g.NICs {
-			if card.Network == n.Name {
-				address := subnet.Card(n.Gateway.Subnet, len(all))
-				all = append(all, &api.GatewayHost{Guest: g.Name, Mac: card.MAC, Address: address.String()})
-			}
-		}
-	}
-	return all
-}
-
 // HasGateway reports whether a guest is on a network with a gateway.
 func (s *Spec) HasGateway(g Guest) bool {
 	return slices.ContainsFunc(g.NICs, func(n NIC) bool { return s.network(n.Network).Gateway != nil })
@@ -191,9 +188,10 @@ func (s *Spec) Gateways(onNode func(guest string) bool) (all []*api.Gateway) {
 		if n.Gateway == nil {
 			continue
 		}
+		hosts, _ := s.hosts(n)
 		g := &api.Gateway{
 			Network: n.Name, Subnet: n.Gateway.Subnet.String(), Mtu: s.mtu(n.Name),
-			Outside: api.OutsideOf(n.Outside), Nat: n.Gateway.NAT, Hosts: s.hosts(n),
+			Outside: api.OutsideOf(n.Outside), Nat: n.Gateway.NAT, NatIfOffered: n.Gateway.NATIfOffered, Hosts: hosts,
 		}
 		for _, fw := range n.Gateway.Forwards {
 			if onNode(fw.Guest) {

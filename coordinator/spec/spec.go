@@ -10,6 +10,7 @@ package spec
 
 import (
 	"fmt"
+	"net/netip"
 	"path/filepath"
 	"time"
 
@@ -206,6 +207,9 @@ type NIC struct {
 	Name    string
 	Network string
 	MAC     string // lower-case, colons
+
+	Aliases string     // further DNS names on the network, separated by spaces
+	Address netip.Addr // invalid: the gateway chooses it
 }
 
 // GuestSpecs returns the cluster's guests in the form that is sent to nodes.

@@ -28,6 +28,8 @@ type nicTemplate struct {
 	nic     NIC
 	network place
 	at      place
+
+	aliases, address place
 }
 
 // pattern is a text that may contain variables.
@@ -108,7 +110,7 @@ func decodeRanges(at place) (ranges []extent.Extent) {
 
 func (t *template) decodeNICs(at place) {
 	for i, item := range at.items(maxNICs) {
-		f, ok := item.fields("network", "name", "mac")
+		f, ok := item.fields("network", "name", "mac", "aliases", "address")
 		if !ok {
 			continue
 		}
@@ -129,6 +131,12 @@ func (t *template) decodeNICs(at place) {
 		if p, given := f["mac"]; given {
 			n.nic.MAC = p.mac()
 			n.at = p
+		}
+		if p, given := f["aliases"]; given {
+			n.nic.Aliases, n.aliases = p.aliases(), p
+		}
+		if p, given := f["address"]; given {
+			n.nic.Address, n.address = p.ipv4(), p
 		}
 		t.nics = append(t.nics, n)
 	}
@@ -182,6 +190,8 @@ func (s *Spec) finishNICs(g *Guest, t *template, u *unique) {
 		nic := n.nic
 		if nic.Network != "" && !slices.ContainsFunc(s.Networks, func(o Network) bool { return o.Name == nic.Network }) {
 			n.network.problem("there is no network %s", clip(nic.Network))
+		} else if nic.Network != "" {
+			s.checkServed(g, n)
 		}
 		if nic.MAC == "" {
 			nic.MAC = generatedMAC(s.Name, g.Name, nic.Name)

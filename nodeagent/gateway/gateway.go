@@ -55,7 +55,7 @@ type Config struct {
 type Gateway struct {
 	cfg       Config
 	address   netip.Addr
-	forwarder netip.Addr
+	forwarder netip.Addr // invalid if a card has it
 	byMAC     map[[6]byte]subnet.Host
 	byAddress map[netip.Addr]subnet.Host
 	quotas    map[netip.Addr]*quota
@@ -101,6 +101,9 @@ func New(cfg Config) (*Gateway, error) {
 	}
 	for _, h := range cfg.Network.Hosts {
 		g.byMAC[h.MAC], g.byAddress[h.Address], g.quotas[h.Address] = h, h, newQuota()
+	}
+	if _, taken := g.byAddress[g.forwarder]; taken && len(cfg.Forwards) == 0 {
+		g.forwarder = netip.Addr{}
 	}
 	return g, nil
 }
@@ -173,6 +176,9 @@ func (g *Gateway) configure() error {
 			&tcpip.TCPReceiveBufferSizeRangeOption{Min: tcp.MinBufferSize, Default: window, Max: window})),
 	}
 	for _, a := range []netip.Addr{g.address, g.forwarder} {
+		if !a.IsValid() {
+			continue
+		}
 		own := tcpip.ProtocolAddress{Protocol: ipv4.ProtocolNumber, AddressWithPrefix: toStack(a).WithPrefix()}
 		errs = append(errs, asError(g.stack.AddProtocolAddress(nicID, own, stack.AddressProperties{})))
 	}

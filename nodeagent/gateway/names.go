@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"strings"
@@ -30,8 +31,8 @@ func (g *Gateway) lookUpGuest(asker string, q dns.Question) (_ answer, known boo
 			continue
 		}
 		natElsewhere = natElsewhere || n.NAT
-		if found, is := n.AddressOf(guest); is && short {
-			return only(q, addressRecord(q.Name, found)), true
+		if records := cardsNamed(n, guest, q); len(records) > 0 {
+			return only(q, records...), true
 		}
 		if !n.Prefix.Contains(address) {
 			continue
@@ -49,6 +50,19 @@ func (g *Gateway) lookUpGuest(asker string, q dns.Question) (_ answer, known boo
 	default: // a guest with several cards then asks its next server
 		return answer{code: dns.RcodeRefused}, true
 	}
+}
+
+// cardsNamed returns the records of the guest with a name, and of the cards with that alias. Most programs take the
+// first one, so the order is random, as with Docker.
+func cardsNamed(n subnet.Network, name string, q dns.Question) (records []dns.RR) {
+	if own, is := n.AddressOf(name); is && !slices.Contains(n.Aliases[name], own) {
+		records = append(records, addressRecord(q.Name, own))
+	}
+	for _, address := range n.Aliases[name] {
+		records = append(records, addressRecord(q.Name, address))
+	}
+	rand.Shuffle(len(records), func(i, j int) { records[i], records[j] = records[j], records[i] })
+	return records
 }
 
 // only answers a question about a name that has these records, and no others.

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"strings"
 
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -78,6 +79,12 @@ func networkOf(g *api.Gateway) (n subnet.Network, err error) {
 			return n, fmt.Errorf("card %q with address %q is not in subnet %s", h.GetMac(), h.GetAddress(), n.Prefix)
 		}
 		n.Hosts = append(n.Hosts, subnet.Host{Guest: h.GetGuest(), MAC: [6]byte(mac), Address: address})
+		for _, alias := range h.GetAliases() {
+			if alias = strings.ToLower(alias); n.Aliases == nil {
+				n.Aliases = map[string][]netip.Addr{}
+			}
+			n.Aliases[alias] = append(n.Aliases[alias], address)
+		}
 	}
 	for _, f := range g.GetForwards() {
 		address, known := n.AddressOf(f.GetGuest())

@@ -88,8 +88,10 @@ func (w *Wire) checkGateways(ctx context.Context, req *api.CreateGuestsRequest) 
 func (w *Wire) GatewaysOf(req *api.CreateGuestsRequest) ([]subnet.Network, error) {
 	networks, err := gateway.NetworksOf(req)
 	ofJob := slices.ContainsFunc(req.GetGuests(), func(g *api.GuestSpec) bool { return g.GetJob() != nil })
-	for _, n := range networks {
+	for i, n := range networks {
 		switch site := w.Gateways.Site; {
+		case req.GetGateways()[i].GetNatIfOffered() && (len(site.NATAllow) == 0 || ofJob && !site.NATForJobs):
+			networks[i].NAT = false
 		case n.NAT && len(site.NATAllow) == 0 && site.InLab:
 			return nil, fault.WithHint(fault.New(fault.Denied, "network %s asks for nat, but the lab has none", n.Name),
 				"end the lab, and start it again with fermata lab --nat")

@@ -212,6 +212,19 @@ func TestGatewaysOf_NATNeedsTheSite(t *testing.T) {
 	must(t, err)
 }
 
+func TestGatewaysOf_NATIfOfferedFollowsTheSite(t *testing.T) {
+	w := &Wire{Config: Config{Host: newHost(t)}}
+	req := &api.CreateGuestsRequest{Gateways: []*api.Gateway{
+		{Subnet: "10.77.0.0/16", Outside: api.Outside_OUTSIDE_ALLOW, Nat: true, NatIfOffered: true},
+	}}
+	for _, allowed := range [][]string{nil, {"192.0.2.0/24"}} {
+		w.Gateways.Site.NATAllow = allowed
+		if got, err := w.GatewaysOf(req); err != nil || got[0].NAT != (allowed != nil) {
+			t.Errorf("with nat_allow %v: %v, %v", allowed, got, err)
+		}
+	}
+}
+
 // inNewNamespace runs work on a thread in a new network namespace. Sockets and processes that it makes stay there.
 func inNewNamespace(t *testing.T, work func()) {
 	runtime.LockOSThread() // if the test fails here, the thread ends with it

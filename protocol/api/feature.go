@@ -2,6 +2,7 @@ package api
 
 // The entries of NodeInfo.Features. Each says which fields the agent knows.
 const (
+	FeatureAliases        = "aliases"         // GatewayHost.aliases, and a card at subnet.Forwarder
 	FeatureBench          = "bench"           // the call ProbeStorage, and the built-in kernel of fermata bench
 	FeatureBoot           = "boot"            // firmware, display, rng, vmgenid and cloud_init of GuestSpec
 	FeatureDiskKinds      = "disk-kinds"      // image, size_bytes, bus, cdrom and no_flush of DiskSpec
@@ -10,6 +11,7 @@ const (
 	FeatureFinal          = "final"           // PrepareRoundRequest.stay_ms, and the call StayRound
 	FeatureGateway        = "gateway"         // CreateGuestsRequest.gateways
 	FeatureHooks          = "hooks"           // GuestSpec.hooks
+	FeatureHostFaults     = "host-faults"     // BeginFaultRequest.host and AttachTarget.forwarded
 	FeatureLazyMemory     = "lazy-memory"     // memory, in_place, share_memory and new_generation of CreateGuestsRequest
 	FeatureMembersDigest  = "members-digest"  // PrepareRoundRequest.members_sha256
 	FeatureOwnPacks       = "own-packs"       // CreateGuestsRequest.more_packs_in
@@ -30,7 +32,7 @@ func Features() []string {
 		FeatureDiskKinds, FeatureFencing, FeatureGateway, FeatureHooks, FeatureMembersDigest,
 		FeaturePoweredOff, FeatureTakeBack, FeatureTopology, FeatureTrickle, FeatureWatchdogDevice,
 		FeatureLazyMemory, FeatureFaults, FeatureUserDataParts, FeatureFinal, FeatureSignedFrames, FeatureOwnPacks,
-		FeatureRunOn,
+		FeatureRunOn, FeatureAliases,
 	}
 }
 

@@ -4968,13 +4968,16 @@ func (x *AttachRequest) GetEnd() bool {
 
 // AttachTarget has a port or console, or neither if the caller only wants the keys.
 type AttachTarget struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	Guest         string                 `protobuf:"bytes,2,opt,name=guest,proto3" json:"guest,omitempty"`
-	Port          uint32                 `protobuf:"varint,3,opt,name=port,proto3" json:"port,omitempty"`
-	Console       bool                   `protobuf:"varint,4,opt,name=console,proto3" json:"console,omitempty"`
-	Keys          bool                   `protobuf:"varint,5,opt,name=keys,proto3" json:"keys,omitempty"`   // the first reply has the keys for logging in
-	Epoch         uint64                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"` // in which the guest's incarnation began; only the coordinator sets it
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Cluster   string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Guest     string                 `protobuf:"bytes,2,opt,name=guest,proto3" json:"guest,omitempty"`
+	Port      uint32                 `protobuf:"varint,3,opt,name=port,proto3" json:"port,omitempty"`
+	Console   bool                   `protobuf:"varint,4,opt,name=console,proto3" json:"console,omitempty"`
+	Keys      bool                   `protobuf:"varint,5,opt,name=keys,proto3" json:"keys,omitempty"`           // the first reply has the keys for logging in
+	Epoch     uint64                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`         // in which the guest's incarnation began; only the coordinator sets it
+	Forwarded bool                   `protobuf:"varint,7,opt,name=forwarded,proto3" json:"forwarded,omitempty"` // the connection to port is no login: faults that name the host strike it
+	// port is a UDP port, and forwarded. In the data, each datagram follows its length (2 bytes, big-endian).
+	Udp           bool `protobuf:"varint,8,opt,name=udp,proto3" json:"udp,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5051,6 +5054,20 @@ func (x *AttachTarget) GetEpoch() uint64 {
 	return 0
 }
 
+func (x *AttachTarget) GetForwarded() bool {
+	if x != nil {
+		return x.Forwarded
+	}
+	return false
+}
+
+func (x *AttachTarget) GetUdp() bool {
+	if x != nil {
+		return x.Udp
+	}
+	return false
+}
+
 // AttachReply says that the connection is made if it is the first of its call. Later ones have data or end. After
 // a reset, the call fails with class unknown-outcome.
 type AttachReply struct {
@@ -5059,6 +5076,7 @@ type AttachReply struct {
 	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`                          // at most 256 KiB
 	End           bool                   `protobuf:"varint,3,opt,name=end,proto3" json:"end,omitempty"`                           // the guest sends no more, but may still read
 	TakesEnd      bool                   `protobuf:"varint,4,opt,name=takes_end,json=takesEnd,proto3" json:"takes_end,omitempty"` // in the first reply: the agent knows abort and end of AttachRequest
+	Udp           bool                   `protobuf:"varint,5,opt,name=udp,proto3" json:"udp,omitempty"`                           // in the first reply: the agent has obeyed AttachTarget.udp
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5117,6 +5135,13 @@ func (x *AttachReply) GetEnd() bool {
 func (x *AttachReply) GetTakesEnd() bool {
 	if x != nil {
 		return x.TakesEnd
+	}
+	return false
+}
+
+func (x *AttachReply) GetUdp() bool {
+	if x != nil {
+		return x.Udp
 	}
 	return false
 }
@@ -8739,8 +8764,9 @@ type Gateway struct {
 	Mtu           uint32                 `protobuf:"varint,3,opt,name=mtu,proto3" json:"mtu,omitempty"`                                 // 0: 1500
 	Outside       Outside                `protobuf:"varint,4,opt,name=outside,proto3,enum=fermata.v1.Outside" json:"outside,omitempty"` // for NAT and forwarded ports
 	Nat           bool                   `protobuf:"varint,5,opt,name=nat,proto3" json:"nat,omitempty"`
-	Hosts         []*GatewayHost         `protobuf:"bytes,6,rep,name=hosts,proto3" json:"hosts,omitempty"`       // all cards on the network, on every node
-	Forwards      []*GatewayForward      `protobuf:"bytes,7,rep,name=forwards,proto3" json:"forwards,omitempty"` // to the guests of this node
+	Hosts         []*GatewayHost         `protobuf:"bytes,6,rep,name=hosts,proto3" json:"hosts,omitempty"`                                      // all cards on the network, on every node
+	Forwards      []*GatewayForward      `protobuf:"bytes,7,rep,name=forwards,proto3" json:"forwards,omitempty"`                                // to the guests of this node
+	NatIfOffered  bool                   `protobuf:"varint,8,opt,name=nat_if_offered,json=natIfOffered,proto3" json:"nat_if_offered,omitempty"` // with nat: a node that does not allow it does without, instead of refusing the guests
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8824,12 +8850,20 @@ func (x *Gateway) GetForwards() []*GatewayForward {
 	return nil
 }
 
+func (x *Gateway) GetNatIfOffered() bool {
+	if x != nil {
+		return x.NatIfOffered
+	}
+	return false
+}
+
 // GatewayHost is a card on a network with a gateway.
 type GatewayHost struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Guest         string                 `protobuf:"bytes,1,opt,name=guest,proto3" json:"guest,omitempty"`
 	Mac           string                 `protobuf:"bytes,2,opt,name=mac,proto3" json:"mac,omitempty"`
 	Address       string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
+	Aliases       []string               `protobuf:"bytes,4,rep,name=aliases,proto3" json:"aliases,omitempty"` // further DNS names, which several cards may share
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8883,6 +8917,13 @@ func (x *GatewayHost) GetAddress() string {
 		return x.Address
 	}
 	return ""
+}
+
+func (x *GatewayHost) GetAliases() []string {
+	if x != nil {
+		return x.Aliases
+	}
+	return nil
 }
 
 // GatewayForward leads from a TCP port of a guest's node to a port of the guest.
@@ -9511,6 +9552,7 @@ type BeginFaultRequest struct {
 	Cards         []*GuestCard `protobuf:"bytes,7,rep,name=cards,proto3" json:"cards,omitempty"`                           // on the wire: all cards of the cluster on the fabric
 	CheckOnly     bool         `protobuf:"varint,8,opt,name=check_only,json=checkOnly,proto3" json:"check_only,omitempty"` // change nothing
 	Whole         *Injection   `protobuf:"bytes,9,opt,name=whole,proto3" json:"whole,omitempty"`                           // of which this is a part, without links and counts; the node only keeps it
+	Host          bool         `protobuf:"varint,10,opt,name=host,proto3" json:"host,omitempty"`                           // on the wire: "host" in fault and links is the other end of forwarded ports, and no guest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9606,6 +9648,13 @@ func (x *BeginFaultRequest) GetWhole() *Injection {
 		return x.Whole
 	}
 	return nil
+}
+
+func (x *BeginFaultRequest) GetHost() bool {
+	if x != nil {
+		return x.Host
+	}
+	return false
 }
 
 // GuestCard says whose card an address is.
@@ -14288,19 +14337,22 @@ const file_fermata_proto_rawDesc = "" +
 	"\x06target\x18\x01 \x01(\v2\x18.fermata.v1.AttachTargetR\x06target\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x14\n" +
 	"\x05abort\x18\x03 \x01(\bR\x05abort\x12\x10\n" +
-	"\x03end\x18\x04 \x01(\bR\x03end\"\x96\x01\n" +
+	"\x03end\x18\x04 \x01(\bR\x03end\"\xc6\x01\n" +
 	"\fAttachTarget\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05guest\x18\x02 \x01(\tR\x05guest\x12\x12\n" +
 	"\x04port\x18\x03 \x01(\rR\x04port\x12\x18\n" +
 	"\aconsole\x18\x04 \x01(\bR\aconsole\x12\x12\n" +
 	"\x04keys\x18\x05 \x01(\bR\x04keys\x12\x14\n" +
-	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\"d\n" +
+	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\x12\x1c\n" +
+	"\tforwarded\x18\a \x01(\bR\tforwarded\x12\x10\n" +
+	"\x03udp\x18\b \x01(\bR\x03udp\"v\n" +
 	"\vAttachReply\x12\x12\n" +
 	"\x04keys\x18\x01 \x01(\fR\x04keys\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x10\n" +
 	"\x03end\x18\x03 \x01(\bR\x03end\x12\x1b\n" +
-	"\ttakes_end\x18\x04 \x01(\bR\btakesEnd\"\xa9\x05\n" +
+	"\ttakes_end\x18\x04 \x01(\bR\btakesEnd\x12\x10\n" +
+	"\x03udp\x18\x05 \x01(\bR\x03udp\"\xa9\x05\n" +
 	"\x05Fault\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
 	"\x06guests\x18\x02 \x03(\tR\x06guests\x12\x15\n" +
@@ -14715,7 +14767,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x16\n" +
 	"\x06bridge\x18\x02 \x01(\tR\x06bridge\x12-\n" +
 	"\aoutside\x18\x03 \x01(\x0e2\x13.fermata.v1.OutsideR\aoutside\x12\x10\n" +
-	"\x03mtu\x18\x04 \x01(\rR\x03mtu\"\xf5\x01\n" +
+	"\x03mtu\x18\x04 \x01(\rR\x03mtu\"\x9b\x02\n" +
 	"\aGateway\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x16\n" +
 	"\x06subnet\x18\x02 \x01(\tR\x06subnet\x12\x10\n" +
@@ -14723,11 +14775,13 @@ const file_fermata_proto_rawDesc = "" +
 	"\aoutside\x18\x04 \x01(\x0e2\x13.fermata.v1.OutsideR\aoutside\x12\x10\n" +
 	"\x03nat\x18\x05 \x01(\bR\x03nat\x12-\n" +
 	"\x05hosts\x18\x06 \x03(\v2\x17.fermata.v1.GatewayHostR\x05hosts\x126\n" +
-	"\bforwards\x18\a \x03(\v2\x1a.fermata.v1.GatewayForwardR\bforwards\"O\n" +
+	"\bforwards\x18\a \x03(\v2\x1a.fermata.v1.GatewayForwardR\bforwards\x12$\n" +
+	"\x0enat_if_offered\x18\b \x01(\bR\fnatIfOffered\"i\n" +
 	"\vGatewayHost\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x10\n" +
 	"\x03mac\x18\x02 \x01(\tR\x03mac\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"R\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x18\n" +
+	"\aaliases\x18\x04 \x03(\tR\aaliases\"R\n" +
 	"\x0eGatewayForward\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x12\n" +
 	"\x04port\x18\x02 \x01(\rR\x04port\x12\x16\n" +
@@ -14772,7 +14826,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05token\x18\x01 \x01(\x04R\x05token\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\x04R\x05store\",\n" +
 	"\x0fDescribeRequest\x12\x19\n" +
-	"\bround_of\x18\x01 \x01(\tR\aroundOf\"\xc6\x02\n" +
+	"\bround_of\x18\x01 \x01(\tR\aroundOf\"\xda\x02\n" +
 	"\x11BeginFaultRequest\x12'\n" +
 	"\x05fence\x18\x01 \x01(\v2\x11.fermata.v1.FenceR\x05fence\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -14783,7 +14837,9 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05cards\x18\a \x03(\v2\x15.fermata.v1.GuestCardR\x05cards\x12\x1d\n" +
 	"\n" +
 	"check_only\x18\b \x01(\bR\tcheckOnly\x12+\n" +
-	"\x05whole\x18\t \x01(\v2\x15.fermata.v1.InjectionR\x05whole\"M\n" +
+	"\x05whole\x18\t \x01(\v2\x15.fermata.v1.InjectionR\x05whole\x12\x12\n" +
+	"\x04host\x18\n" +
+	" \x01(\bR\x04host\"M\n" +
 	"\tGuestCard\x12\x14\n" +
 	"\x05guest\x18\x01 \x01(\tR\x05guest\x12\x18\n" +
 	"\anetwork\x18\x02 \x01(\tR\anetwork\x12\x10\n" +

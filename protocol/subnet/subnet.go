@@ -24,7 +24,7 @@ func Gateway(p netip.Prefix) netip.Addr { return nth(p, 1) }
 
 // Forwarder returns the source address that a guest sees on connections to its forwarded ports. The switch exempts
 // frames to Gateway from the network's outside policy. Answers to these connections leave the cluster and must obey
-// that policy, so they need another address.
+// that policy, so they need another address. A card may have it if the network forwards no port.
 func Forwarder(p netip.Prefix) netip.Addr { return nth(p, 2) }
 
 // Card returns the address of a card, counted from 0 in the order of the specification.
@@ -48,6 +48,8 @@ type Network struct {
 	NAT      bool           `json:"nat,omitempty"`
 	Hosts    []Host         `json:"hosts"`              // on all nodes
 	Forwards []Forward      `json:"forwards,omitempty"` // to the guests of this node
+
+	Aliases map[string][]netip.Addr `json:"aliases,omitempty"` // the cards that have each, by its name in lower case
 }
 
 // Host is a card of a guest.
