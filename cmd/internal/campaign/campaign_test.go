@@ -311,3 +311,29 @@ func TestCheck_WarnsOfTypographicQuotes(t *testing.T) {
 		t.Errorf("%+v", e)
 	}
 }
+
+func TestRun_GoesOnWithMorePlansAndRetries(t *testing.T) {
+	r := newRig(t)
+	file := r.file(boots + `control: true
+draw: {plans: 1, from: [{kind: reset, guests: any}]}
+checks: [{host: test $FERMATA_TRIAL != 2 || exit 125}]`)
+	wantVerdicts(t, r.run(exitInconclusive, file), "inconclusive 1 of 1", "pass 1 of 1")
+	c := r.run(exitInconclusive, file, "--plans", "3")
+	if len(r.trials()) != 4 || c.Control.Number != 4 || c.Control.Trial != 1 || len(c.Plans[1].Faults) != 1 {
+		t.Errorf("%d trials, campaign %+v", len(r.trials()), c)
+	}
+	r.want(fault.Mismatch.ExitCode(), "run", file, "--out", r.out, "--plans", "2")
+	if c = r.run(0, file, "--plans", "3", "--retry"); c.Retried != 1 || c.Passed != 4 || c.Plans[0].Trial != 5 {
+		t.Errorf("campaign %+v", c)
+	}
+}
+
+func TestRun_DoesNotBlameGuestsForALoadThatNeverWorks(t *testing.T) {
+	const rest = "\nconfirm: 0\nplans: [{faults: [{kind: reset, guests: a}]}]\nchecks: [{host: 'false'}]"
+	for load, status := range map[string]int{
+		"no-such-program": exitInconclusive, "exit 1": exitInconclusive, "! grep reset SEEN": exitFailed,
+	} {
+		r := newRig(t)
+		r.run(status, r.file(boots+"load: [{host: '"+load+"'}]"+rest))
+	}
+}

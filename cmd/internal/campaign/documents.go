@@ -191,6 +191,12 @@ type preview struct {
 	Plans  int           `json:"plans"`
 	Trials int           `json:"trials"` // if none fails
 	First  []previewPlan `json:"first_plans"`
+	Steps  []previewStep `json:"steps"`
+}
+
+type previewStep struct {
+	Part string `json:"part"`
+	Text string `json:"text"`
 }
 
 type previewPlan struct {
@@ -202,6 +208,11 @@ type previewPlan struct {
 // WriteTable implements render.Document.
 func (v preview) WriteTable(w io.Writer) error {
 	var p page
+	steps := render.NewRows("PART", "STEP")
+	for _, s := range v.Steps {
+		steps.Add(s.Part, s.Text)
+	}
+	p.table(steps)
 	rows := render.NewRows("PLAN", "NAME", "FAULTS")
 	for _, plan := range v.First {
 		rows.Add(plan.Number, plan.Name, strings.Join(plan.Faults, "; "))

@@ -78,9 +78,9 @@ Otherwise it is inconclusive, as it always is if a node is lost. A load that
 fails after a fault must work without faults; the campaign tries that once,
 under a number of its own. A "wait" in the load stands for work that goes on in
 the background, and so does "type" without "expect"; let "sometimes" prove that.
-A failed check is inconclusive, too, if a load could not start before any fault.
-The state repeats, but the future does not: the same plan may have different
-verdicts.`
+A failed check is inconclusive, too, if a load fails without any fault, or if a
+healing step has run out of time. The state repeats, but the future does not:
+the same plan may have different verdicts.`
 
 const runHelp = `Run the trials of a campaign. "fermata campaign --help" explains the file.
 
@@ -96,7 +96,8 @@ and a pcapng file of each network in trials/N. One that fails also keeps a
 checkpoint.
 
 Ctrl-C clears the faults and leaves the guests running. The same command then
-runs the trials that are missing. "fermata campaign clean" forgets them all.
+runs the trials that are missing. A larger --plans adds more, and --retry
+replaces the inconclusive ones. "fermata campaign clean" forgets them all.
 Resuming is refused if the kernel, RAM disk, a base image, a file of "depends",
 or a program that a "host" command names by its path has changed.
 
@@ -124,7 +125,8 @@ The load precedes the faults, and goes on from one state to the next. It must
 "run" in guests, which need setsid, or "type" there; a load on the host is
 refused. When it succeeds, it is begun again; after a failure or a boot, in the
 next trial. A trial waits only for an "expect" that is a check, so the load is
-also run once without faults, to see that it works.
+also run once without faults, to see that it works. The load does not stop for
+the healing and the checks, so write checks that allow for work in progress.
 
 The search ends at the first failure. Its path is a plan with a "phase" for each
 trial on it, which "confirm", "fermata campaign repeat" and "shrink" run from

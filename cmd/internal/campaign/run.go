@@ -163,6 +163,7 @@ func (s *starter) start(c *cobra.Command, o operator, path string, work func(*en
 	}
 	defer func() { err = errors.Join(err, dir.Close()) }()
 	before, _ := dir.Last()
+	dir.Extend(in, f.FirstDrawn())
 	if other := dir.State.Inputs.Difference(in); other != "" && before > 0 {
 		return taken(dir, "a campaign with "+other)
 	}
@@ -213,7 +214,7 @@ func taken(dir *results.Dir, by string) error {
 
 func newRunCommand(o operator) *cobra.Command {
 	var s starter
-	var failFast bool
+	var failFast, retry bool
 	c := &cobra.Command{
 		Use:   "run FILE",
 		Short: "Run the trials of a campaign, or resume them",
@@ -224,10 +225,18 @@ func newRunCommand(o operator) *cobra.Command {
 		Args: verb.Names("FILE"),
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
-		return s.start(c, o, args[0], func(e *engine.Engine) error { return e.Run(c.Context(), failFast) })
+		return s.start(c, o, args[0], func(e *engine.Engine) error {
+			if retry {
+				if err := e.Results.Retry(e.File.Plans()); err != nil {
+					return err
+				}
+			}
+			return e.Run(c.Context(), failFast)
+		})
 	}
 	s.add(c, o)
 	c.Flags().BoolVar(&failFast, "fail-fast", false, "take up no new plan after a failure")
+	c.Flags().BoolVar(&retry, "retry", false, "run the inconclusive trials again")
 	return o.Follows(c)
 }
 

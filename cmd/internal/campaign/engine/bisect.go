@@ -51,7 +51,7 @@ func Bisect(ctx context.Context, cfg Config, of Series, tries int) (b outcome.Bi
 		for j.Trials() < tries && j.Failed == 0 {
 			trials++
 			plan := scenario.Plan{Number: 1, Name: j.Checkpoint, Seed: cfg.File.Seed}
-			t, err := l.run(ctx, j.Checkpoint, trial.Order{Number: trials, Plan: plan, Root: root})
+			t, err := l.run(ctx, j.Checkpoint, trial.Order{OfState: true, Number: trials, Plan: plan, Root: root})
 			if err != nil {
 				return "", err
 			}

@@ -29,7 +29,7 @@ func (f *faultless) known() map[string]outcome.Load {
 	return maps.Clone(f.loads)
 }
 
-// try runs a trial. If all that a pass lacks is evidence that the load works at all, it gets that.
+// try runs a trial. If all that its verdict lacks is evidence that the load works at all, it gets that.
 func (e *Engine) try(
 	ctx context.Context, l *lane, way trial.Way, checkpoint string, o trial.Order,
 ) (outcome.Trial, error) {

@@ -21,8 +21,16 @@ func (c Campaign) Findings() (all []string) {
 	}
 	for _, l := range c.Loads {
 		if l.Failed > 0 {
-			say(`Load "%s" has failed in %d of %s.`, l.Name, l.Failed, plural.Count(l.Trials, "trial"))
+			say(`Load "%s" has failed in %d of %s. The first reason was: %s`,
+				l.Name, l.Failed, plural.Count(l.Trials, "trial"), l.Failure)
 		}
+	}
+	if c.LateFaults > 0 {
+		say("%s began more than a second late, because a probe or an earlier fault took that long.",
+			plural.Count(c.LateFaults, "fault"))
+	}
+	if c.Retried > 0 {
+		say("These results leave out %s, because of --retry.", plural.Count(c.Retried, "inconclusive trial"))
 	}
 	if cuts := c.PowerCuts; cuts.Struck > 0 {
 		say("Besides the page cache, a disk has lost unflushed writes in %d of %s.",

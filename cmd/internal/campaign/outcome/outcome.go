@@ -39,6 +39,9 @@ type Campaign struct {
 	Tree      []Twig      `json:"tree,omitempty"`    // of an exploration; each twig is followed by those that grow from it
 	Crashes   []Instant   `json:"crashes,omitempty"` // whose states were checked
 	Barren    bool        `json:"barren,omitempty"`  // it is an exploration without any new state
+
+	LateFaults int `json:"late_faults,omitempty"` // see Fault.LateUS
+	Retried    int `json:"retried,omitempty"`     // inconclusive trials that were left out, to be run again
 }
 
 // Verdict is that of the trials, but no pass if they leave Gaps.
@@ -81,6 +84,8 @@ type LoadTally struct {
 	Name   string `json:"name"`
 	Trials int    `json:"trials"`
 	Failed int    `json:"failed"`
+
+	Failure string `json:"failure,omitempty"` // the first one
 }
 
 // PowerCuts counts those that have struck, and those among them that have lost a write of a disk.
@@ -167,6 +172,7 @@ type Fault struct {
 
 	GuestHits  map[string]uint64 `json:"guest_hits,omitempty"`
 	LostWrites uint64            `json:"lost_writes,omitempty"`
+	LateUS     uint64            `json:"late_us,omitempty"` // how much later than planned it began, if over a second
 }
 
 // Check is the result of one check in one guest, or on the host.

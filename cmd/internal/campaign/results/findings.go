@@ -1,6 +1,7 @@
 package results
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -15,6 +16,7 @@ type findings struct {
 	control   int // plan
 	loads     []outcome.LoadTally
 	cuts      outcome.PowerCuts
+	late      int // faults
 	sometimes []outcome.Sighting
 	instants  []outcome.Instant
 
@@ -48,6 +50,7 @@ func (f *findings) add(t outcome.Trial) {
 		}
 		if f.loads[i].Trials++; l.Failure != "" {
 			f.loads[i].Failed++
+			f.loads[i].Failure = cmp.Or(f.loads[i].Failure, l.Failure)
 		}
 	}
 	for i, s := range f.sometimes {
@@ -67,6 +70,7 @@ func (f *findings) add(t outcome.Trial) {
 		}
 	}
 	for _, fault := range own {
+		f.late += int(min(fault.LateUS, 1))
 		if fault.Kind == injection.PowerCut && fault.Hits > 0 {
 			f.cuts.Struck++
 			f.cuts.Lossy += int(min(fault.LostWrites, 1))

@@ -116,6 +116,7 @@ type State struct {
 	Signature outcome.Signature `json:"signature,omitempty"`
 	// Finished says that a search, in a mode other than Planned, has come to its end.
 	Finished bool `json:"finished,omitempty"`
+	Amendments
 }
 
 // Dir is an open directory of results. No other process has it open.

@@ -56,8 +56,10 @@ func (d *Dir) Summary(f *scenario.File, after int) (outcome.Campaign, error) {
 	if c.Complete = done == f.Plans(); d.State.Inputs.Mode != Planned {
 		c.Complete = d.State.Finished
 	}
-	if c.Loads, c.PowerCuts = found.loads, found.cuts; after == 0 { // the rest concerns the campaign as a whole
+	c.Loads, c.PowerCuts, c.LateFaults = found.loads, found.cuts, found.late
+	if after == 0 { // the rest concerns the campaign as a whole
 		c.Control, c.Sometimes, c.Tree, c.Crashes = plans[f.ControlPlan()], found.sometimes, found.tree(), found.instants
+		c.Retried = len(d.State.Retried)
 		c.Barren = d.State.Inputs.Mode == Explore && c.Complete && len(c.Tree) == 0 && f.Explore.Depth > 1
 	}
 	return c, nil

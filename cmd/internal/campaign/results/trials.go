@@ -18,6 +18,7 @@ func (d *Dir) recover() error {
 	if err != nil {
 		return err
 	}
+	d.lastTrial = d.State.lastAmended()
 	d.size, err = d.read(info.Size(), func(t outcome.Trial) bool {
 		d.lastTrial, d.lastPlan = max(d.lastTrial, t.Number), max(d.lastPlan, t.Plan)
 		return true
@@ -44,7 +45,8 @@ func (d *Dir) read(size int64, yield func(outcome.Trial) bool) (whole int64, err
 			return whole, fault.WithHint(fault.New(fault.Corrupt, "%s:%d is not a trial", d.file.Name(), n),
 				"remove that line")
 		}
-		if whole += int64(len(line)); !yield(t) {
+		t, counts := d.State.amend(t)
+		if whole += int64(len(line)); counts && !yield(t) {
 			return whole, nil
 		}
 	}

@@ -165,3 +165,10 @@ func (f *File) checkSpec(r *reader, s *spec.Spec) {
 func (f *File) steps() []Step {
 	return slices.AppendSeq(slices.Concat(f.Ready, f.Setup, f.Load, f.Heal, f.Checks), maps.Values(f.Probes))
 }
+
+// RunsIn reports whether a step certainly runs a command in one of a cluster's guests.
+func (f *File) RunsIn(guest string, guests []string) bool {
+	return slices.ContainsFunc(f.steps(), func(s Step) bool {
+		return s.Run != "" && slices.Contains(s.In.fixed(guests, f.Seed), guest)
+	})
+}

@@ -129,3 +129,35 @@ func (s Step) describe() string {
 
 // observes reports whether the step can have another result than a pass.
 func (s Step) observes() bool { return s.Wait == 0 && (s.Type == "" || s.Expect != nil) }
+
+// String says what the step does, as it was understood.
+func (s Step) String() string {
+	var words []string
+	for _, pair := range [][2]string{
+		{"run", s.Run}, {"host", s.Host}, {"type", s.Type}, {"expect", patternOf(s.Expect)},
+		{"forbid", patternOf(s.Forbid)}, {"user", s.User},
+	} {
+		if pair[1] != "" {
+			words = append(words, fmt.Sprintf("%s=%q", pair[0], pair[1]))
+		}
+	}
+	add := func(applies bool, word string) {
+		if applies {
+			words = append(words, word)
+		}
+	}
+	add(s.Wait > 0, "wait="+s.Wait.String())
+	add(s.InGuests(), "in="+s.In.String())
+	add(s.At > 0, "at="+s.At.String())
+	add(s.Wait == 0, "timeout="+s.Timeout.String())
+	add(s.Check, "check=true")
+	add(s.OverdueFails, "overdue=fail")
+	return strings.Join(words, " ")
+}
+
+func patternOf(r *regexp.Regexp) string {
+	if r == nil {
+		return ""
+	}
+	return r.String()
+}

@@ -28,8 +28,6 @@ const (
 	// cannotTell is the exit status with which a check says that it is inconclusive, as for git bisect run. A shell
 	// has the next two for a program that it cannot execute or find.
 	cannotTell, notFound = 125, 127
-	// noLogin begins the reason of a command that could not be sent to its guest.
-	noLogin = "no login: "
 )
 
 func decimal[T int | uint64](n T) string { return fmt.Sprint(n) }
@@ -89,7 +87,9 @@ func (v *visit) runInGuest(ctx context.Context, s scenario.Step, guest string) r
 func (v *visit) runScript(ctx context.Context, s scenario.Step, guest, script string) result {
 	session, discard, err := v.logIn(ctx, account{guest, s.User})
 	if err != nil {
-		return unknown(noLogin+"%v", err)
+		r := unknown("no login: %v", err)
+		r.unreached = true
+		return r
 	}
 	line, vars := "export", v.varsOf(guest)
 	for _, name := range slices.Sorted(maps.Keys(vars)) {

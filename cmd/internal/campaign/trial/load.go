@@ -69,7 +69,7 @@ func LoadAlone(longest time.Duration) Way {
 func (v *visit) recordLoad(s scenario.Step, r result, l verdict.Load) {
 	v.record(outcome.LoadEvent, s, r)
 	l.Name, l.Guest, l.From, l.Ran = s.Name, r.guest, v.since(r.begun), r.ran
-	l.To = l.From + r.took
+	l.To, l.Judged = l.From+r.took, l.Judged || s.Check && r.verdict == outcome.Fail
 	// A command may be meant to run until its time is up. A console that has not answered has not.
 	if !r.passed() && !r.halted && (!r.late || s.Expect != nil) {
 		l.Failure = verdict.WithLastLine(r.reason, r.output)

@@ -146,7 +146,8 @@ func (v *visit) heal(ctx context.Context) bool {
 		}
 		r, found := firstProblem(results)
 		if found && (!s.OverdueFails || r.verdict != outcome.Fail) {
-			v.doubt(verdict.Describe("healing step", s.Name, r.guest, r.reason))
+			v.doubt(verdict.Describe("healing step", s.Name, r.guest, verdict.WithLastLine(r.reason, r.output)))
+			v.unready = s.Forbid == nil || r.verdict != outcome.Fail
 		}
 		if found {
 			return false
@@ -158,6 +159,9 @@ func (v *visit) heal(ctx context.Context) bool {
 func (v *visit) check(ctx context.Context, checks []scenario.Step) {
 	for i := 0; i < len(checks) && ctx.Err() == nil; i++ {
 		for _, r := range v.do(ctx, checks[i], v.attempt) {
+			if v.unready && r.verdict == outcome.Fail && (checks[i].Forbid == nil || r.late) { // it may be too early
+				r.verdict, r.reason = outcome.Inconclusive, r.reason+", but the cluster had not healed"
+			}
 			v.record(outcome.CheckEvent, checks[i], r)
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"fermata/cmd/internal/campaign/outcome"
@@ -47,7 +46,7 @@ func Prepare(ctx context.Context, s Stage, dir string, tell func(string)) error 
 const syncTime = 2 * time.Minute
 
 // Sync has guests write their page caches to their disks. A fault that boots one would otherwise empty the files of the
-// setup, and an empty check passes. If Sync cannot log in to a guest, it warns and continues.
+// setup, and an empty check passes. A guest in which no step runs a command may have no sshd, so Sync only warns of it.
 func Sync(ctx context.Context, s Stage, guests []string, tell func(string)) error {
 	v := newVisit(ctx, s, 0, s.File.Seed, "")
 	defer v.close()
@@ -58,7 +57,7 @@ func Sync(ctx context.Context, s Stage, guests []string, tell func(string)) erro
 		problem := fmt.Sprintf("cannot run sync in %s, so a fault may undo its setup: %s", guests[i], text.Shown(r.reason))
 		switch {
 		case r.passed() || ctx.Err() != nil:
-		case strings.HasPrefix(r.reason, noLogin):
+		case r.unreached && !s.File.RunsIn(guests[i], s.Guests):
 			tell(problem)
 		default:
 			return fault.New(fault.Unavailable, "%s", problem)

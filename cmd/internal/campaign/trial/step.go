@@ -24,6 +24,7 @@ type result struct {
 	late           bool // its time was up
 	halted         bool // the trial has ended it
 	booted         bool // a fault has taken the memory of its guest
+	unreached      bool // no login has succeeded
 	reason, output string
 	begun          time.Time
 	took           time.Duration
@@ -110,7 +111,9 @@ func (v *visit) do(ctx context.Context, s scenario.Step, how way) []result {
 // record puts the result of a step into the timeline. It also keeps that of a check.
 func (v *visit) record(kind outcome.EventKind, s scenario.Step, r result) {
 	e := outcome.Event{Kind: kind, DurationUS: max(micros(r.took), 1), Guest: r.guest, Text: s.Name}
-	if !r.passed() {
+	if kind == outcome.LoadEvent && r.late && !s.Check && s.Expect == nil {
+		e.Text += ": it has run for its " + s.Timeout.String()
+	} else if !r.passed() {
 		e.Text += ": " + r.reason
 	}
 	if kind == outcome.CheckEvent || s.Check || kind == outcome.HealEvent && s.OverdueFails {

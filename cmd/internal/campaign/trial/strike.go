@@ -45,7 +45,6 @@ func newStrike(f scenario.Fault) *strike {
 	s.Strike, err = f.Strike()
 	s.facts = verdict.Fault{Text: s.report.Text, Boots: s.boots()}
 	s.facts.After = time.Duration(s.Fault.GetAfterMs()) * time.Millisecond
-	s.facts.Triggered = s.When != nil && s.At+s.facts.After <= promptly
 	s.facts.Lingers = s.Lasts() == 0 || s.boots()
 	s.fail(err)
 	return s
@@ -119,6 +118,10 @@ func (v *visit) inject(ctx context.Context, s *strike, from time.Time, match str
 		return
 	}
 	s.report.Guests, s.facts.Targets, s.facts.From = f.GetGuests(), f.GetGuests(), v.since(time.Now())
+	s.facts.Triggered = s.When != nil && time.Since(from)+s.facts.After <= promptly
+	if late := time.Since(from) - s.At; late > promptly && (s.At > 0 || s.When != nil) { // otherwise the load waits
+		s.report.LateUS = micros(late)
+	}
 	if s.isCommand() {
 		v.command(ctx, s)
 		return
@@ -215,6 +218,9 @@ func (v *visit) noteFault(s *strike) {
 	s.report.ForUS, s.facts.To = micros(lasted), v.since(s.begun)+lasted
 	for _, guest := range placesOf(s) {
 		e := outcome.Event{Kind: outcome.FaultEvent, DurationUS: s.report.ForUS, Guest: guest, Text: s.report.Text}
+		if s.report.LateUS > 0 {
+			e.Text += fmt.Sprintf(" (%.1f s late)", float64(s.report.LateUS)/1e6)
+		}
 		s.report.AtUS = v.note(s.begun, e).AtUS
 	}
 }

@@ -27,6 +27,7 @@ type Order struct {
 	Keep   bool   // keep evidence unless the trial passes
 
 	Faultless map[string]outcome.Load // see verdict.Facts
+	OfState   bool                    // likewise
 }
 
 // Way is a way to run a trial, such as Run.
@@ -195,6 +196,7 @@ func (c *course) judge(ctx context.Context) outcome.Trial {
 	}
 	works := func(s scenario.Step) bool { return !s.OnlyForbids() }
 	facts.Disturbed, facts.HasLoad = len(c.past) > 0, slices.ContainsFunc(c.File.Load, works)
+	facts.OfState = o.OfState
 	t.Rejudge = func(t *outcome.Trial, faultless map[string]outcome.Load) {
 		facts.Faultless = faultless
 		t.Verdict, t.Reason = verdict.Of(facts)

@@ -71,7 +71,7 @@ func TestVerdicts(t *testing.T) {
 		{fail, `check "false"`, "load: [{host: 'false', check: true}]", nil},
 		{pass, "", passes + "heal: [{host: 'test -e once || ! touch once'}]", nil},
 		{open, `healing step "false"`, passes + "heal: [{host: 'false', timeout: 20ms}]", nil},
-		{fail, "(after healing step", fails + "heal: [{host: 'false', timeout: 20ms}]", nil},
+		{open, `healing step "false"`, fails + "heal: [{host: 'false', timeout: 20ms}]", nil},
 		{open, "no login", "checks: [{run: 'true', timeout: 1s}]", nil},
 		{pass, "", "checks: [{host: test $FERMATA_SEED.$FERMATA_TRIAL.$FERMATA_CLUSTER = 42.7.demo}]", nil},
 	} {
@@ -405,5 +405,13 @@ draw:
 `))
 	if fmt.Sprint(err) != "f.yaml:6: not here" || w.has("clock") {
 		t.Errorf("error %v", err)
+	}
+}
+
+func TestFault_BehindASlowProbeIsLate(t *testing.T) {
+	text := passes + "load: [{in: a, type: say saved, expect: 'a: saved'}]\nprobes: {slow: {host: sleep 1.1; echo a}}"
+	got := newWorld(t).want(open, "no load was at work", text, "{kind: flip, guests: slow, when: 'a: saved'}")
+	if got.Faults[0].LateUS < 1e6 {
+		t.Errorf("fault %+v", got.Faults[0])
 	}
 }

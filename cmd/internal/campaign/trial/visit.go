@@ -45,6 +45,8 @@ type visit struct {
 	facts    verdict.Facts        // without the faults; guarded by mu
 	typed    map[string]typing    // the carried loads that are at work at consoles; guarded by mu
 	boots    map[string]boot      // guarded by mu
+
+	unready bool // a healing step has run out of time; only the goroutine that heals and checks uses it
 }
 
 // newVisit connects to nothing yet. The connections do not end with ctx, so that commands can be ended in good order.

@@ -31,6 +31,7 @@ type Facts struct {
 	Disturbed    bool // faults have preceded the trial
 	ChecksFollow bool // in other trials
 	Crashed      bool // a guest has
+	OfState      bool // the trial judges the checkpoint itself, which may be why a load fails
 }
 
 // Load is one run of a step of the load, in one guest or on the host.
@@ -42,6 +43,7 @@ type Load struct {
 
 	Pending bool // it was ended before it had a result, so it may yet turn out to be broken
 	Endless bool // nobody can see it end: To is only when it was typed
+	Judged  bool // it has failed as a check
 }
 
 // Fault is a fault of the plan.
@@ -85,11 +87,10 @@ func Of(f Facts) (outcome.Verdict, string) {
 
 // Unproven returns the loads that have not run without faults yet, if the verdict depends on that.
 func Unproven(f Facts) (loads []outcome.Load) {
-	if v, _ := f.apartFromDoubtedLoads(); v != outcome.Pass {
-		return nil
-	}
+	v, _ := f.apartFromDoubtedLoads()
 	for _, l := range f.doubtedLoads() {
-		if !f.hasRunAlone(l) {
+		matters := v == outcome.Pass || v == outcome.Fail && f.mayStarveChecks(l)
+		if matters && !f.hasRunAlone(l) {
 			loads = append(loads, outcome.Load{Name: l.Name, Failure: l.Failure, Pending: l.Pending})
 		}
 	}
@@ -122,7 +123,7 @@ func (f Facts) apartFromDoubtedLoads() (outcome.Verdict, string) {
 		return outcome.Inconclusive, fmt.Sprintf("%s (which may be the cause of %s)", lost[0], failed)
 	case len(lost) > 0:
 		return outcome.Inconclusive, lost[0]
-	case failed != "" && !f.Crashed && f.missingLoad() != "":
+	case failed != "" && f.missingLoad() != "":
 		return outcome.Inconclusive, fmt.Sprintf("%s (which may be the cause of %s)", f.missingLoad(), failed)
 	case failed != "" && len(f.Doubts) > 0:
 		return outcome.Fail, fmt.Sprintf("%s (after %s)", failed, f.Doubts[0])
@@ -183,14 +184,20 @@ func (f Facts) brokenLoad() string {
 	return ""
 }
 
-// missingLoad finds a load that could not run, and not because of a fault. A check may then only lack its data.
+// missingLoad finds a load that has failed, and not because of a fault. A check may then only lack its data.
 func (f Facts) missingLoad() string {
 	for _, l := range f.Loads {
-		if !l.Ran && (!f.explains(l) || f.Faultless[l.Name].Failure != "") {
+		if f.mayStarveChecks(l) && (!f.explains(l) || f.Faultless[l.Name].Failure != "") {
 			return Describe("load", l.Name, l.Guest, l.Failure)
 		}
 	}
 	return ""
+}
+
+// mayStarveChecks reports whether the failure of a load could be all that is behind the failed checks.
+func (f Facts) mayStarveChecks(l Load) bool {
+	judged := slices.ContainsFunc(f.Loads, func(other Load) bool { return other.Judged })
+	return !f.Crashed && (!l.Ran || l.Failure != "" && !l.Pending && !judged && !f.OfState)
 }
 
 // explains reports whether a fault may be why a load has failed.

@@ -71,7 +71,11 @@ func TestOf(t *testing.T) {
 		"and fails alone":               {[]change{struck, alone("no flag")}, open, "without faults, too: no flag"},
 		"a load after earlier faults":   {[]change{breaks, noFaults, disturbed, alone("")}, pass, ""},
 		"which may be broken":           {[]change{breaks, noFaults, disturbed}, open, "never seen"},
-		"a broken load, a failed check": {[]change{breaks, fails}, fail, "audit"},
+		"a broken load, a failed check": {[]change{breaks, fails}, open, "exit status 1 (which may be the cause"},
+		"which is that load":            {[]change{breaks, fails, func(f facts) { f.Loads[0].Judged = true }}, fail, ""},
+		"or judges a checkpoint":        {[]change{breaks, fails, func(f facts) { f.OfState = true }}, fail, "audit"},
+		"a struck load, a failed check": {[]change{struck, alone(""), fails}, fail, "audit"},
+		"that fails alone, too":         {[]change{struck, alone("no"), fails}, open, "timeout (which may be"},
 
 		"a check without its load":   {[]change{absent, fails}, open, "not found (which may be the cause"},
 		"that a fault may stop":      {[]change{absent, early, fails}, fail, "audit"},
@@ -117,7 +121,8 @@ func TestOf(t *testing.T) {
 		if got, why := verdict.Of(f); got != tc.want || !strings.Contains(why, tc.says) || (why == "") != (got == pass) {
 			t.Errorf("%s: %s, %q; want %s, %q", name, got, why, tc.want, tc.says)
 		}
-		if names := verdict.Unproven(f); (len(names) > 0) != strings.Contains(tc.says, "never seen") {
+		depends := strings.Contains(tc.says, "never seen") || name == "that a fault may stop"
+		if names := verdict.Unproven(f); (len(names) > 0) != depends {
 			t.Errorf("%s: the verdict depends on a run of %v without faults", name, names)
 		}
 	}
