@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"fermata/internal/plural"
 	"fermata/nodeagent/sentry"
 	"fermata/protocol/fault"
 	"fermata/protocol/injection"
@@ -131,11 +132,30 @@ func countDisks(ctx context.Context, s *strike) (err error) {
 		if active {
 			c.Hits = hits
 		}
+		if err := s.noteEscapes(ctx, f, c.Since); err != nil {
+			return err
+		}
 		counts[f.Disk], sum = c, sum+c.Hits
 	}
 	s.Hits = sum
 	s.State, err = json.Marshal(counts)
 	return err
+}
+
+// noteEscapes reports the requests that have got past a stall. If only other faults have let them pass, it has not
+// fallen short: they are meant to be combined with it.
+func (s *strike) noteEscapes(ctx context.Context, f disk.Fault, since uint64) error {
+	requests, saved, err := s.Guest.Machine.Disks().Escaped(ctx, f, since)
+	if err != nil || requests == 0 {
+		return err
+	}
+	subject := "disk " + f.Disk + " has completed "
+	s.Details = slices.DeleteFunc(s.Details, func(d string) bool { return strings.HasPrefix(d, subject) })
+	s.Details = append(s.Details, subject+plural.Count(int(requests), "request")+" during the stall")
+	if saved {
+		s.fallShort("a checkpoint has let stalled requests pass")
+	}
+	return nil
 }
 
 // repairDisks ends the strike at its disks, and takes them out of its Undo. That is coarser, and would also end a watch

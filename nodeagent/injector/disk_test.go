@@ -150,3 +150,33 @@ func TestDiskError_StrikesOnlyItsSample(t *testing.T) {
 		}
 	}
 }
+
+func TestDiskStall_SaysWhatHasPassed(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.bootWithDisk()
+	for _, c := range []struct {
+		meanwhile  func()
+		passes     bool
+		shortfalls int
+	}{
+		{func() { r.checkpoint() }, true, 1},
+		{func() { r.end(r.inject("pause guests=busy for=1h")) }, true, 0},
+		{func() {}, false, 0},
+	} {
+		stall := r.inject("disk-stall guests=busy for=1h")
+		r.diskIO("aio_write 0 4k")
+		c.meanwhile()
+		r.now(stall) // a second count must not repeat the sentence
+		stall = r.end(stall)
+		said := strings.Count(fmt.Sprint(stall.GetDetails()), "has completed 1 request ") == 1
+		if said != c.passes || len(stall.GetShortfalls()) != c.shortfalls {
+			t.Errorf("%v, want %d shortfalls; the write has passed: %t", stall, c.shortfalls, c.passes)
+		}
+	}
+	stall := r.inject("disk-stall guests=busy for=1h")
+	r.checkpoint()
+	if stall = r.end(stall); len(stall.GetDetails()) > 0 {
+		t.Errorf("%v, although nothing has waited at the checkpoint", stall)
+	}
+}

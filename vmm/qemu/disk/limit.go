@@ -104,7 +104,25 @@ func (r *rack) holdBack(ctx context.Context, f Fault) error {
 	if err := r.do(ctx, r.setLimits(l)); err != nil {
 		return err
 	}
+	r.disks.faults.stalled[r.disk.Name] = r.disks.snapshots
 	return r.prime(ctx, f.IO)
+}
+
+// Escaped returns the number of requests that the disk has completed in spite of an active Stall, and whether this
+// handle has prepared a snapshot meanwhile. since is the result of BeginFault. For other faults, it returns 0.
+func (d *Disks) Escaped(ctx context.Context, f Fault, since uint64) (requests uint64, snapshot bool, err error) {
+	if f.Effect != Stall {
+		return 0, false, nil
+	}
+	err = d.withRack(ctx, f.Disk, func(r *rack) error {
+		if r.limit() == "" {
+			return nil
+		}
+		completed, err := r.struck(ctx, f)
+		requests, snapshot = completed-min(completed, since), d.snapshots > d.faults.stalled[f.Disk]
+		return err
+	})
+	return requests, snapshot, err
 }
 
 // prime makes even the guest's first request wait. QEMU lets a request pass if the earlier ones of its group have kept

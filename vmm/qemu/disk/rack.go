@@ -49,6 +49,7 @@ type faults struct {
 	// rewiring is held completely to change a rack, and with weight 1 to fix the instant of a snapshot.
 	rewiring *semaphore.Weighted
 	drivers  map[string]bool // guarded by Disks.changing; the results of hasDriver
+	stalled  map[string]int  // guarded by Disks.changing; Disks.snapshots when the latest Stall of a disk began
 
 	mu      sync.Mutex
 	racked  map[string]bool // guarded by mu; names of the disks that may have a rack
@@ -61,6 +62,7 @@ const allOfRewiring = 1 << 20
 func newFaults() *faults {
 	return &faults{
 		rewiring: semaphore.NewWeighted(allOfRewiring),
+		stalled:  map[string]int{},
 		drivers:  map[string]bool{}, racked: map[string]bool{}, limited: map[string]bool{},
 	}
 }
