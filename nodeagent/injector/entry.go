@@ -57,6 +57,9 @@ type entry struct {
 	arrived time.Duration // when its request did, by fencer.Now
 	strikes []*strike     // none on the wire
 
+	// begun is when this agent had begun all strikes, by fencer.Now, or 0. It is immutable once there is a state.
+	begun time.Duration
+
 	state   atomic.Pointer[api.FaultState] // nil until it has begun or failed; replaced, never modified
 	failed  atomic.Pointer[string]         // why it could not be begun, or nil
 	endedAt atomic.Int64                   // when this agent has seen it end, by fencer.Now
@@ -82,20 +85,6 @@ func (l *ledger) newEntry(req *api.BeginFaultRequest, arrived time.Duration) *en
 func (e *entry) title() string { return fmt.Sprintf("injected fault %s (%s)", e.id, e.fault.GetKind()) }
 
 func (e *entry) onWire() bool { return injection.PlaceOf(e.fault) == injection.Wire }
-
-func (e *entry) deadline() time.Duration { return e.arrived + millis(e.fault.GetForMs()) }
-
-// until returns the time that is left until so many milliseconds after the arrival.
-func (e *entry) until(ms uint64) time.Duration {
-	if e.failed.Load() != nil {
-		return 0
-	}
-	return millis(ms) - min(max(fencer.Now()-e.arrived, 0), millis(ms)) // the clock starts again with the host
-}
-
-func (e *entry) left() time.Duration { return e.until(e.fault.GetForMs()) }
-
-func (e *entry) overdue() bool { return e.state.Load().GetActive() && e.left() == 0 }
 
 func (e *entry) hasEnded() bool {
 	state := e.state.Load()
@@ -174,6 +163,7 @@ func (e *entry) begin(ctx context.Context, req *api.BeginFaultRequest) error {
 		err = l.in.beginWire(limited, l.cluster, req, time.Now().Add(e.left()))
 	} else {
 		err = e.eachStrike(func(s *strike) error { return s.begin(limited) })
+		e.begun = fencer.Now()
 	}
 	if err == nil {
 		e.phase = active
@@ -223,13 +213,14 @@ func (e *entry) watch() {
 	var ctx context.Context
 	ctx, e.unwatch = context.WithCancel(e.ledger.watching)
 	e.ledger.watches.Go(func() {
-		if kind, _ := kindOf(e.fault); kind.later != nil && wait.For(ctx, e.until(e.fault.GetAfterMs())) == nil {
-			if err := e.inTurn(ctx, e.later); err != nil && ctx.Err() == nil {
-				e.log.Error("cannot complete a fault", "error", err)
-				e.failed.Store(new(text.OneLine(err)))
-			}
+		kind, _ := kindOf(e.fault)
+		if kind.later != nil && wait.For(ctx, e.until(e.start(), e.fault.GetAfterMs())) == nil {
+			_ = e.inTurn(ctx, func(ctx context.Context) error { // it fails only with ctx
+				e.later(ctx)
+				return nil
+			})
 		}
-		if wait.For(ctx, e.left()) != nil {
+		if wait.For(ctx, e.until(e.start(), e.fault.GetForMs())) != nil {
 			return
 		}
 		logged := false
@@ -259,15 +250,20 @@ func (e *entry) inTurn(ctx context.Context, step func(context.Context) error) er
 	return step(ctx)
 }
 
-// later does the second part of a fault that has two.
-func (e *entry) later(ctx context.Context) error {
-	if e.left() == 0 {
-		return nil
+// later does the second part of a fault that has two, if that is due and not done. An error makes the fault fail.
+//
+// Preconditions: the caller has the entry's turn.
+func (e *entry) later(ctx context.Context) {
+	if !e.due() {
+		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, e.left()+overtime)
+	limited, cancel := context.WithTimeout(ctx, e.left()+overtime)
 	defer cancel()
 	defer e.publish()
-	return e.eachStrike(func(s *strike) error { return s.later(ctx) })
+	if err := e.eachStrike(func(s *strike) error { return s.later(limited) }); err != nil && ctx.Err() == nil {
+		e.log.Error("cannot complete a fault", "error", err)
+		e.failed.Store(new(text.OneLine(err)))
+	}
 }
 
 // refresh brings the state up to date, as far as that is possible in a short time.
@@ -308,8 +304,13 @@ func (e *entry) readWire(ctx context.Context, end bool) error {
 	return err
 }
 
-// end undoes the fault. It is idempotent.
-func (e *entry) end(ctx context.Context) error { return e.inTurn(ctx, e.undo) }
+// end undoes the fault, but does not overtake a second part that is due. It is idempotent.
+func (e *entry) end(ctx context.Context) error {
+	return e.inTurn(ctx, func(ctx context.Context) error {
+		e.later(context.WithoutCancel(ctx))
+		return e.undo(ctx)
+	})
+}
 
 // undo is end for a caller who has the entry's turn.
 func (e *entry) undo(ctx context.Context) (err error) {

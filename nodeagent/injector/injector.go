@@ -85,7 +85,7 @@ func (in *Injector) Begin(ctx context.Context, req *api.BeginFaultRequest) (*api
 		switch {
 		case e.id == req.GetId():
 			return e.repeated(req.GetFault())
-		case e.overdue(): // it must not stand in the way of a fault that follows it at once
+		case e.yields(req.GetFault().GetGuests()): // it must not stand in the way of a fault that follows it at once
 			_ = e.end(ctx) // its watch logs a failure
 		}
 	}

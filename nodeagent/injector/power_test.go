@@ -208,3 +208,23 @@ func TestPowerCut_ThatIsInterruptedSavesNoOldMemoryWithNewDisks(t *testing.T) {
 		t.Errorf("the restarted guest has booted %d times", r.boots())
 	}
 }
+
+// No node prepares a fault within a millisecond.
+func TestPowerCut_StrikesHoweverShortItIs(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.bootWithDisk()
+	r.inject("disk-watch guests=busy for=1h")
+	for name, ends := range map[string]func(*api.FaultState){
+		"by itself":    r.awaitEnd,
+		"on request":   func(f *api.FaultState) { r.end(f) },
+		"for the next": func(*api.FaultState) { r.end(r.inject("pause guests=busy for=1h")) },
+	} {
+		r.diskIO("write 0 4k")
+		cut := r.inject("power-cut guests=busy for=1ms")
+		ends(cut)
+		if cut = r.now(cut); cut.GetHits() != 1 || cut.GetLostWrites() != 1 || len(cut.GetFailures()) > 0 {
+			t.Errorf("a cut that ends %s: %v, want a lost write", name, cut)
+		}
+	}
+}

@@ -24,7 +24,7 @@ type guestKind struct {
 	plan func(context.Context, *strike) error
 	// begin is called when Undo is safe. After an error, the strike is undone.
 	begin func(context.Context, *strike) error
-	// later is called at most once, Fault.after_ms after the arrival of the request. An error ends the fault.
+	// later is called at most once, Fault.after_ms after the fault has begun. An error ends the fault.
 	later func(context.Context, *strike) error
 	// count brings Hits up to date.
 	count func(context.Context, *strike) error
@@ -178,6 +178,9 @@ func (s *strike) save() error {
 	order := sentry.Order{
 		QEMU: s.QEMU, Socket: s.Guest.Machine.State().WatchdogPath, Deadline: s.entry.deadline(), Undo: s.Undo,
 		Speed: s.Speed, Dir: s.Guest.Dir, Seal: s.sealPath(),
+	}
+	if s.entry.phase == beginning {
+		order.Least = millis(s.Fault.GetForMs())
 	}
 	if s.sentry != nil {
 		if err := s.entry.storeStrike(s); err != nil || s.sentry.Tell(order) == nil {

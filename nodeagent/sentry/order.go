@@ -42,6 +42,9 @@ type Order struct {
 	Speed float64 // share of the time in which QEMU runs, or Standstill; 0: all
 	Dir   string  // of the guest; see Hurry
 	Seal  string  // of Standstill: a file that is removed whenever the guest runs before the deadline
+
+	// Least is how long the guest is slowed down, even if the sentry begins so late that this passes the deadline.
+	Least time.Duration
 }
 
 // Undo says how to end a fault. It must be harmless if it is repeated, or if the fault was only partly begun.

@@ -26,7 +26,7 @@ const (
 // slow lets QEMU run for only a share of the time, until the deadline. It uses signals, because the monitor's stop
 // would also halt the guest's clocks, flush its disks and discard a frame.
 func slow(ctx context.Context, qemu *process.Process, o Order) {
-	ctx, cancel := context.WithTimeout(ctx, o.Deadline-fencer.Now())
+	ctx, cancel := context.WithTimeout(ctx, max(o.Deadline-fencer.Now(), o.Least))
 	defer cancel()
 	if o.Speed == Standstill {
 		freeze(ctx, qemu, o)

@@ -50,7 +50,7 @@ func TestCutPower(t *testing.T) {
 	v := newVictim(t, disk.VirtioBlock)
 	for _, step := range []func(*victim){
 		losesUnflushedWrites, dropsAWatch, losesStalledWrites, tearsWrites, survivesAnInterruption, recordsAcrossCuts,
-		cutsAgain,
+		cutsAgain, meetsAFlushInFlight,
 	} {
 		v.io("write -P 1 1M 1M")
 		step(v)
@@ -184,5 +184,30 @@ func cutsAgain(v *victim) {
 	v.end(b)
 	if _, err := disks.Recut(ctx, "data", []bool{true, true}); !errors.Is(err, vmm.ErrUnsupported) {
 		v.t.Errorf("after the end of the fault: %v", err)
+	}
+}
+
+// meetsAFlushInFlight stops a guest whose flush is in the log, but not counted yet. Of the two commands, the first only
+// does a flush, and the second only counts one.
+func meetsAFlushInFlight(v *victim) {
+	ctx, disks := v.t.Context(), v.Disks()
+	for _, own := range []bool{true, false} {
+		b := v.begin(disk.Fault{Effect: disk.Watch})
+		v.io("write -P 12 1M 4k", "flush")
+		mark, err := disks.MarkPower(ctx, "data")
+		must(v.t, err)
+		must(v.t, disks.AroundStop(ctx, func() error {
+			if own {
+				v.io("aio_flush")
+			}
+			v.io("write -P 13 1028k 4k")
+			return v.Command(ctx, "stop", nil)
+		}))
+		if damage, err := disks.Cut(ctx, mark, disk.Tear{}); err != nil || damage.Incomplete == own {
+			v.t.Errorf("%+v, %v; the flush was the guest's: %t", damage, err, own)
+		}
+		v.end(b)
+		content, _ := v.checkpoint(nothing, nothing)
+		wantPages(v.t, content, 12)
 	}
 }

@@ -14,18 +14,31 @@ import (
 )
 
 // Mark names a watched disk whose power is about to fail.
-type Mark struct{ disk string }
-
-// MarkPower prepares CutPower. Stop the guest afterwards, within AroundStop.
-func (d *Disks) MarkPower(ctx context.Context, disk string) (Mark, error) {
-	return Mark{disk}, d.withRack(ctx, disk, func(r *rack) error { return r.markCut(ctx) })
+type Mark struct {
+	disk    string
+	flushes uint64 // that the guest has completed
 }
 
-func (r *rack) markCut(ctx context.Context) error {
+// MarkPower prepares CutPower. Stop the guest afterwards, within AroundStop.
+func (d *Disks) MarkPower(ctx context.Context, disk string) (m Mark, err error) {
+	m.disk = disk
+	err = d.withRack(ctx, disk, func(r *rack) (err error) {
+		m.flushes, err = r.markCut(ctx)
+		return err
+	})
+	return m, err
+}
+
+// markCut notes the present mark, and returns the number of the guest's flushes.
+func (r *rack) markCut(ctx context.Context) (flushes uint64, _ error) {
 	if !r.watched() {
-		return errors.New("its writes are not watched")
+		return 0, errors.New("its writes are not watched")
 	}
-	return r.mark(ctx, unprompted)
+	m, err := r.count(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return m.Flushes, r.note(m)
 }
 
 // Damage is what Cut has done.
@@ -56,7 +69,8 @@ func (d *Disks) CutPower(ctx context.Context, m Mark, survives func() bool) (wri
 // On error: the disk has lost some of those sectors, or none. The guest must not run before EndFault or the Undo.
 func (d *Disks) Cut(ctx context.Context, m Mark, t Tear) (damage Damage, err error) {
 	err = d.withRack(ctx, m.disk, func(r *rack) error {
-		if err := r.markCut(ctx); err != nil {
+		flushes, err := r.markCut(ctx)
+		if err != nil {
 			return err
 		}
 		marks, err := r.marks()
@@ -75,7 +89,9 @@ func (d *Disks) Cut(ctx context.Context, m Mark, t Tear) (damage Damage, err err
 					return err
 				}
 			}
-			damage.Incomplete = !sure
+			// If the guest has completed a flush while the power was failing, the doubt concerns only what it has
+			// written in those moments. The cut has still lost all that was at risk when it began.
+			damage.Incomplete = !sure && flushes == m.flushes
 			damage.Loss, err = r.rewrite(ctx, log, cut, whole)
 			return err
 		})

@@ -63,7 +63,7 @@ func lastFlush(marks []mark, flushes []uint64) (entries uint64, sure bool) {
 		known, _ := slices.BinarySearch(flushes, before.Logged)
 		all, own := uint64(max(upTo-known, 0)), m.Flushes-before.Flushes
 		// The flush of a stop could pass for that of a write, or for one that was logged before and is counted only now.
-		doubtful := m.Cause == stopped && (m.Forces && all > own || unexplained > 0)
+		doubtful := m.Cause == stopped && (m.Forces && all > own || unexplained > 0 && all > 0)
 		if m.Forces && all > 0 {
 			own += m.Writes - before.Writes
 		}

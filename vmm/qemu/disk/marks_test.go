@@ -32,6 +32,7 @@ func TestLastFlush(t *testing.T) {
 		"no write has flushed itself":       {[]mark{stop(0, 8), {Forces: true, Writes: 1, Logged: 8}}, 4, true},
 		"such a write may be under way":     {[]mark{{Cause: rewired, Forces: true, Logged: 8}}, 7, false},
 		"a flush is counted late":           {[]mark{{Logged: 8}, stop(1, 10)}, 9, false},
+		"nothing has followed that flush":   {[]mark{{Logged: 8}, stop(1, 8)}, 7, true},
 		"a write has ended at the stop":     {[]mark{{Cause: stopped, Forces: true, Writes: 1, Logged: 8}}, 7, false},
 		"a sentry has flushed, too":         {[]mark{{Flushes: 2, Logged: 10, Failing: true}}, 9, false},
 	} {

@@ -1,0 +1,51 @@
+package injector
+
+import (
+	"slices"
+	"time"
+
+	"fermata/nodeagent/fencer"
+	"fermata/nodeagent/sentry"
+)
+
+// A fault's times count from the arrival of its request. But a busy node may need longer to begin a fault of guests
+// than that is to last, so the agent that has begun it makes up for this lag. Sentries, the next agent, and a fault
+// that follows at the same guest go by the arrival.
+//
+// maxLag leaves most of a sentry's patience for undoing the fault.
+const maxLag = sentry.Grace / 3
+
+func (e *entry) deadline() time.Duration { return e.arrived + millis(e.fault.GetForMs()) }
+
+// until returns what is left of so many milliseconds that count from a moment.
+func (e *entry) until(from time.Duration, ms uint64) time.Duration {
+	if e.failed.Load() != nil {
+		return 0
+	}
+	return millis(ms) - min(max(fencer.Now()-from, 0), millis(ms)) // the clock starts again with the host
+}
+
+// left returns the time until the deadline.
+func (e *entry) left() time.Duration { return e.until(e.arrived, e.fault.GetForMs()) }
+
+// start returns the moment from which this agent counts the fault's times.
+func (e *entry) start() time.Duration { return min(max(e.begun, e.arrived), e.arrived+maxLag) }
+
+func (e *entry) overdue() bool {
+	return e.state.Load().GetActive() && e.until(e.start(), e.fault.GetForMs()) == 0
+}
+
+// yields reports whether the fault is to end before another begins at some guests.
+func (e *entry) yields(guests []string) bool {
+	shared := slices.ContainsFunc(e.fault.GetGuests(), func(g string) bool { return slices.Contains(guests, g) })
+	return e.overdue() || shared && e.state.Load().GetActive() && e.left() == 0
+}
+
+// due reports whether the time for a fault's second part has come, and no sentry can have undone the first.
+func (e *entry) due() bool {
+	if kind, _ := kindOf(e.fault); kind.later == nil || e.failed.Load() != nil {
+		return false
+	}
+	guarded := e.left() > 0 || e.begun > 0 && fencer.Now() < e.deadline()+overtime
+	return guarded && e.until(e.arrived, e.fault.GetAfterMs()) == 0
+}
