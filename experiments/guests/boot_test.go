@@ -1,6 +1,7 @@
 package guests
 
 import (
+	"bufio"
 	"context"
 	"io"
 	"os"
@@ -17,13 +18,14 @@ import (
 const bootBudget = 2 * time.Minute
 
 // TestGuest_BootsRunsAndEnds boots one guest with plain QEMU. Its MPI program must compute the same
-// result as on the host.
+// result as on the host, and it must wait for the end of its writer.
 func TestGuest_BootsRunsAndEnds(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.GuestImage)
 	dir := mustrun.GuestDir(t)
 	ctx, cancel := context.WithTimeout(t.Context(), bootBudget)
 	defer cancel()
-	cluster := Cluster{Count: 1, Work: RunMPI, MPI: MPI{Side: 64, Iterations: 40, Every: 20}, PowerOff: true}
+	cluster := Cluster{Count: 1, Work: RunMPI | RunDirty, MPI: MPI{Side: 64, Iterations: 40, Every: 20}, PowerOff: true,
+		Writer: Writer{MiB: 1, Rate: 1, Length: time.Second}}
 	if err := cluster.Validate(); err != nil {
 		t.Fatal(err)
 	}
@@ -32,9 +34,9 @@ func TestGuest_BootsRunsAndEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	kinds := lastLines(bootAlone(ctx, t, cluster))
+	kinds := lastLines(bootAlone(ctx, t, cluster, func(Line) bool { return false }))
 	ready, _ := kinds["READY"].Body.(Ready)
-	if ready.Guest != Name(1) || ready.Role != "mpi" || ready.Count != 1 || ready.Uptime <= 0 {
+	if ready.Guest != Name(1) || ready.Role != "mpi+dirty" || ready.Count != 1 || ready.Uptime <= 0 {
 		t.Errorf("READY: %+v", ready)
 	}
 	if tick, _ := kinds["TICK"].Body.(Tick); tick.N == 0 {
@@ -42,6 +44,12 @@ func TestGuest_BootsRunsAndEnds(t *testing.T) {
 	}
 	if done, _ := kinds["MPI-DONE"].Body.(MPIDone); done.Checksum != want || done.Ranks != 1 {
 		t.Errorf("MPI-DONE: %+v, want checksum %s", done, want)
+	}
+	if end, _ := kinds["DIRTY-END"].Body.(Dirty); !end.Ended {
+		t.Error("no DIRTY-END")
+	}
+	if exit, ok := kinds["DIRTY-EXIT"].Body.(DirtyExit); !ok || exit.Status != 0 {
+		t.Errorf("DIRTY-EXIT: found %t, status %d, want status 0", ok, exit.Status)
 	}
 	if _, ok := kinds["POWEROFF"]; !ok {
 		t.Error("no POWEROFF")
@@ -59,35 +67,37 @@ func TestGuest_RewritesMemoryAndDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	cluster := Cluster{Count: 1, Work: RunDirty, PowerOff: true,
-		Writer: Writer{MiB: 1, BallastMiB: 2, Rate: 8, Threads: 2, Length: 2 * time.Second, Every: 200 * time.Millisecond}}
+		Writer: Writer{MiB: 1, BallastMiB: 2, Rate: 8, Threads: 2, Every: 200 * time.Millisecond}}
 	if err := cluster.Validate(); err != nil {
 		t.Fatal(err)
 	}
-	console := bootAlone(ctx, t, cluster,
+	// After two rounds through memory and disk, everything has been checked at least once.
+	checked := func(d Dirty) bool { return d.Generation >= 2 && d.Records >= 2*16 }
+	enough := func(l Line) bool {
+		d, _ := l.Body.(Dirty)
+		return checked(d)
+	}
+	console := bootAlone(ctx, t, cluster, enough,
 		"-drive", "if=none,id=disk,format=raw,file="+disk, "-device", "virtio-blk-pci,drive=disk")
 	if start, _ := lastLines(console)["DIRTY-START"].Body.(DirtyStart); start.Pages != 256 || start.Ballast != 512 || start.Threads != 2 {
 		t.Errorf("DIRTY-START: %+v", start)
-	}
-	if exit, ok := lastLines(console)["DIRTY-EXIT"].Body.(DirtyExit); !ok || exit.Status != 0 {
-		t.Errorf("DIRTY-EXIT: found %t, status %d, want status 0", ok, exit.Status)
 	}
 	s, err := Summarise(map[string]io.Reader{Name(1): strings.NewReader(console)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	end := s.Dirty[Name(1)]
-	if !end.Ended || end.Bad+end.BadRecords+s.DirtyBad != 0 {
-		t.Errorf("DIRTY-END: %+v, %d bad", end, s.DirtyBad)
+	last := s.Dirty[Name(1)]
+	if last.Bad+last.BadRecords+s.DirtyBad != 0 {
+		t.Errorf("DIRTY: %+v, %d bad", last, s.DirtyBad)
 	}
-	// After two rounds through memory and disk, everything has been checked at least once.
-	if end.Generation < 2 || end.Records < 2*16 {
-		t.Errorf("DIRTY-END: %+v, too little was checked", end)
+	if !checked(last) {
+		t.Errorf("DIRTY: %+v, the writer has ended before it had checked everything", last)
 	}
 }
 
 // bootAlone boots a guest of the cluster with plain QEMU and the devices in extra. It waits until the
-// guest has powered off, and returns its console.
-func bootAlone(ctx context.Context, t *testing.T, cluster Cluster, extra ...string) string {
+// guest has powered off or a line is enough, and returns its console up to there.
+func bootAlone(ctx context.Context, t *testing.T, cluster Cluster, enough func(Line) bool, extra ...string) string {
 	t.Helper()
 	dir := mustrun.GuestDir(t)
 	args := []string{
@@ -99,8 +109,23 @@ func bootAlone(ctx context.Context, t *testing.T, cluster Cluster, extra ...stri
 	}
 	qemu := exec.CommandContext(ctx, "qemu-system-x86_64", append(args, extra...)...)
 	var console, complaints strings.Builder
-	qemu.Stdout, qemu.Stderr = &console, &complaints
-	if err := qemu.Run(); err != nil {
+	qemu.Stderr = &complaints
+	out, err := qemu.StdoutPipe()
+	if err == nil {
+		err = qemu.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	killed := false
+	for lines := bufio.NewScanner(out); !killed && lines.Scan(); {
+		text := lines.Text() + "\n"
+		console.WriteString(text)
+		if line, ok := Parse(text); ok && enough(line) {
+			killed = qemu.Process.Kill() == nil
+		}
+	}
+	if err := qemu.Wait(); err != nil && !killed {
 		t.Fatalf("qemu: %v\n%s\n%s", err, complaints.String(), console.String())
 	}
 	t.Cleanup(func() {
