@@ -20,7 +20,10 @@ import (
 
 // The trials in experiments use the client with a real lab, and the tests of cmd/internal/remote cover its errors.
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	skipExamplesWithoutLab()
+	goleak.VerifyTestMain(m)
+}
 
 func must(t *testing.T, err error) {
 	t.Helper()
