@@ -50,6 +50,7 @@ const (
 	Prometheus Tier = "prometheus"  // prometheus, promtool and curl in PATH
 	Browser    Tier = "browser"     // chromium and chromedriver in PATH
 	Containers Tier = "containers"  // umoci, skopeo, docker-registry, mksquashfs and fsck.erofs in PATH
+	Python     Tier = "python"      // PythonProgram with pip, setuptools, wheel, pytest and xdist
 	OVMF       Tier = "ovmf"        // UEFI firmware for guests, see OVMFCode
 	GuestImage Tier = "guest-image" // a kernel and an initrd to boot, see GuestDir
 )
@@ -58,7 +59,7 @@ const (
 func Tiers() []Tier {
 	return []Tier{
 		Root, QEMU, KVM, HugePages, UFFD, KSM, Swap, GuardPages, AVX, NetNS, FUSE, Loop, Gluster, Ceph, Etcd, Slurm,
-		Libvirt, Cgroup, Tools, Site, SSH, Prometheus, Browser, Containers, OVMF, GuestImage,
+		Libvirt, Cgroup, Tools, Site, SSH, Prometheus, Browser, Containers, Python, OVMF, GuestImage,
 	}
 }
 

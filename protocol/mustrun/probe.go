@@ -51,6 +51,8 @@ func probe(tier Tier) error {
 		return inPath("prometheus", "promtool", "curl")
 	case Containers:
 		return inPath("umoci", "skopeo", "docker-registry", "mksquashfs", "fsck.erofs")
+	case Python:
+		return probePython()
 	case Browser:
 		return inPath("chromium", "chromedriver")
 	case Site:
@@ -100,6 +102,18 @@ func probe(tier Tier) error {
 	default:
 		return fmt.Errorf("unknown tier %q", string(tier))
 	}
+}
+
+// PythonProgram is the Python that sees the distribution's packages. The first one in PATH may not.
+const PythonProgram = "/usr/bin/python3"
+
+func probePython() error {
+	// setuptools refuses to load after pip.
+	said, err := exec.Command(PythonProgram, "-Ic", "import setuptools, pip, wheel, venv, pytest, xdist").CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("%w: %s", err, said)
+	}
+	return nil
 }
 
 // Paths of UEFI firmware for guests in Debian's package ovmf: the code, and the template of
