@@ -15,6 +15,7 @@ type Problem struct {
 	Line int    // from 1
 	Path string // as in Value
 	Text string
+	File string // empty: that of Problems
 }
 
 // Problems is the error that lists the mistakes in a file.
@@ -29,7 +30,7 @@ func (p *Problems) Error() string {
 	var lines []string
 	for _, one := range p.List {
 		what := strings.TrimPrefix(one.Path+": "+one.Text, ": ")
-		lines = append(lines, text.Shown(fmt.Sprintf("%s:%d: %s", p.File, one.Line, what)))
+		lines = append(lines, text.Shown(fmt.Sprintf("%s:%d: %s", cmp.Or(one.File, p.File), one.Line, what)))
 	}
 	if p.Omitted > 0 {
 		lines = append(lines, fmt.Sprintf("%s: and %d more problems", p.File, p.Omitted))
@@ -49,7 +50,7 @@ func (r *Report) Add(line int, path, format string, args ...any) {
 	if r.Count++; r.Hopeless() {
 		return
 	}
-	if p := (Problem{max(line, 1), path, fmt.Sprintf(format, args...)}); !slices.Contains(r.list, p) {
+	if p := (Problem{Line: max(line, 1), Path: path, Text: fmt.Sprintf(format, args...)}); !slices.Contains(r.list, p) {
 		r.list = append(r.list, p)
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 func newClusterCheckCommand(o *operator) *cobra.Command {
-	var file string
+	var files upspec.Files
 	c := &cobra.Command{
 		Use:   "check -f FILE",
 		Short: "Check a specification and print it in full",
@@ -22,12 +22,15 @@ with all defaults, one entry for each guest, and absolute paths. The output is a
 valid specification. The command needs no coordinator and changes nothing.
 
 It warns of kernels and disk images on this machine that a node would refuse,
-and of containers whose file is missing.`,
+and of containers whose file is missing.
+
+For a Compose file, it prints the specification that the file stands for. It
+builds and pulls nothing, and so names all images as those of registries.`,
 		Example: `  fermata cluster check -f configs/cluster.yaml
   fermata cluster check -f cluster.yaml -o json | jq '.guests[].memory'`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			s, err := upspec.Read(o.Env, file, nil)
+			s, err := files.Read(c.Context(), o.Env, "")
 			if err != nil {
 				return err
 			}
@@ -46,7 +49,7 @@ and of containers whose file is missing.`,
 			return err
 		},
 	}
-	c.Flags().StringVarP(&file, "file", "f", "", "specification `FILE`, or - for standard input")
+	files.Add(c.Flags())
 	verb.Require(c, "file")
 	return o.Reads(c)
 }

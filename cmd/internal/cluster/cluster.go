@@ -37,24 +37,25 @@ func newClusterCommand(o *operator) *cobra.Command {
 }
 
 func newClusterCreateCommand(o *operator) *cobra.Command {
-	var file string
+	var files upspec.Files
 	c := &cobra.Command{
 		Use:   "create -f FILE",
 		Short: "Register a cluster without starting it",
 		Long: `Register the cluster that a specification describes, without starting it.
 
 The command first checks the specification on this machine and reports every
-problem with its line. Relative paths are relative to the specification file.`,
+problem with its line. Relative paths are relative to the specification file.
+FILE may also be a Compose file, as for "fermata up".`,
 		Example: `  fermata cluster create -f configs/cluster.yaml
   generate-spec | fermata cluster create -f -`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			s, err := upspec.Read(o.Env, file, nil)
+			s, err := files.Read(c.Context(), o.Env, "")
 			if err != nil {
 				return err
 			}
 			warnOfFiles(c.Context(), o.Env, s)
-			data, err := o.toSend(c.Context(), s)
+			data, err := o.toSend(c.Context(), &files, s)
 			if err != nil {
 				return err
 			}
@@ -70,7 +71,7 @@ problem with its line. Relative paths are relative to the specification file.`,
 			})
 		},
 	}
-	c.Flags().StringVarP(&file, "file", "f", "", "specification `FILE`, or - for standard input")
+	files.Add(c.Flags())
 	verb.Require(c, "file")
 	return o.Reads(c)
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,7 +29,7 @@ import (
 
 func newUpCommand(o *operator) *cobra.Command {
 	var f upspec.Flags
-	var file string
+	var files upspec.Files
 	var waits, cloudInit bool
 	var timeout time.Duration
 	c := &cobra.Command{
@@ -47,6 +48,10 @@ has the image's user, and a disk of 32 GiB for what it writes.
 
 With --file, a specification describes the cluster, and CLUSTER replaces its
 name. The command waits only for guests that have cloud_init and a gateway.
+
+FILE may be a Compose file, and further ones override it. Each container becomes
+a guest, with 512 MiB unless it has a limit or --service-memory says otherwise.
+Your Docker or Podman builds the images that have the key build.
 
 A guest accepts logins before cloud-init has run its user data. The command says
 if that is still going on. With --wait-cloud-init, it waits for the end, and its
@@ -74,7 +79,8 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
   fermata up sim --image debian --memory 8GiB --user-data setup.yaml
   fermata up sim --image debian --user-data setup.yaml --wait-cloud-init
   fermata up sim --container docker://debian:12 -- sleep infinity
-  fermata up -f cluster.yaml`,
+  fermata up -f cluster.yaml
+  fermata up -f compose.yaml --profile test --service-memory kafka=2GiB`,
 	}
 	c.Args = func(c *cobra.Command, args []string) error {
 		err := verb.Names("[CLUSTER]")(c, f.TakeCommand(args, c.ArgsLenAtDash()))
@@ -91,7 +97,7 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
 		if cloudInit && !waits {
 			return app.Usagef("--wait-cloud-init cannot be combined with --wait=false")
 		}
-		s, err := o.specToUp(c.Context(), &f, described, file, f.TakeCommand(args, c.ArgsLenAtDash()))
+		s, err := o.specToUp(c.Context(), &f, described, &files, f.TakeCommand(args, c.ArgsLenAtDash()))
 		if err != nil {
 			return err
 		}
@@ -100,7 +106,7 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
 			return app.Usagef("--wait-cloud-init needs guests with cloud_init, and a gateway on a network of each")
 		}
 		containers := containersOf(s)
-		canonical, err := o.toSend(c.Context(), s)
+		canonical, err := o.toSend(c.Context(), &files, s)
 		if err != nil {
 			return err
 		}
@@ -123,7 +129,7 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
 		})
 	}
 	c.Flags().AddFlagSet(described)
-	c.Flags().StringVarP(&file, "file", "f", "", "specification `FILE`, or - for standard input")
+	files.Add(c.Flags())
 	c.Flags().BoolVar(&waits, "wait", true, "wait for logins")
 	c.Flags().BoolVar(&cloudInit, "wait-cloud-init", false, "also wait for the end of cloud-init")
 	c.Flags().DurationVar(&timeout, "timeout", 10*time.Minute, "how long to wait")
@@ -151,9 +157,12 @@ func describing(f *upspec.Flags) *pflag.FlagSet {
 }
 
 // specToUp returns the specification from the file, or else from the flags in described.
-func (o *operator) specToUp(ctx context.Context, f *upspec.Flags, described *pflag.FlagSet, file string,
+func (o *operator) specToUp(ctx context.Context, f *upspec.Flags, described *pflag.FlagSet, files *upspec.Files,
 	args []string) (s *spec.Spec, err error) {
-	if file == "" {
+	if !files.Given() {
+		if err := files.WithoutCompose(); err != nil {
+			return nil, err
+		}
 		if len(args) == 0 || !f.HasImage() {
 			return nil, app.Usagef("give CLUSTER and --image or --container, or --file")
 		}
@@ -163,12 +172,15 @@ func (o *operator) specToUp(ctx context.Context, f *upspec.Flags, described *pfl
 	described.VisitAll(func(flag *pflag.Flag) {
 		if flag.Changed {
 			err = app.Usagef("--%s cannot be combined with --file; put it into the file", flag.Name)
+			if slices.Contains([]string{"memory", "vcpus", "cpu"}, flag.Name) {
+				err = fault.WithHint(err, "for a Compose file, give --service-"+flag.Name)
+			}
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
-	if s, err = upspec.Read(o.Env, file, nil); err != nil {
+	if s, err = files.Read(ctx, o.Env, cmp.Or(args...)); err != nil {
 		return nil, err
 	}
 	if warnOfFiles(ctx, o.Env, s); len(args) == 0 {
@@ -183,9 +195,12 @@ func (o *operator) specToUp(ctx context.Context, f *upspec.Flags, described *pfl
 }
 
 // toSend returns the canonical form of an operator's specification, in which containers have become guests.
-func (o *operator) toSend(ctx context.Context, s *spec.Spec) ([]byte, error) {
+func (o *operator) toSend(ctx context.Context, files *upspec.Files, s *spec.Spec) ([]byte, error) {
 	if err := control.Fit(o.Operator, s); err != nil {
 		return nil, err
+	}
+	if err := files.Provide(ctx, o.Env); err != nil {
+		return nil, app.Cause(ctx, err)
 	}
 	caller := container.Caller{Env: o.Env, Remote: o.Remote, Progress: o.Progress}
 	if _, err := caller.Resolve(ctx, s, plan.Service); err != nil {

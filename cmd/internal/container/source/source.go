@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"fermata/cmd/internal/container/imagestore"
 	"fermata/cmd/internal/container/rootfs"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -65,6 +66,9 @@ func Open(ctx context.Context, name string, getenv func(string) string) (Image, 
 	if _, err := os.Stat(name); err == nil || rest == "" {
 		return openPath(name, "")
 	}
+	if store, image, is := imagestore.Parse(name); is {
+		return openStored(ctx, store, image)
+	}
 	rest, isURL := strings.CutPrefix(rest, "//")
 	switch {
 	case scheme == "docker" && strings.HasPrefix(rest, "/"): // it would be taken for a name in the default registry
@@ -74,7 +78,7 @@ func Open(ctx context.Context, name string, getenv func(string) string) (Image, 
 	case slices.Contains([]string{"oci", "oci-archive", "docker-archive"}, scheme):
 		path, tag, _ := strings.Cut(rest, ":")
 		return openPath(path, tag)
-	case isURL || scheme == "docker-daemon":
+	case isURL:
 		return nil, fault.WithHint(fault.New(fault.Invalid, "images from %s cannot be read", text.Shown(scheme)),
 			"save it as a file first, as with apptainer pull or docker save")
 	}

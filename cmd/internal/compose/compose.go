@@ -1,0 +1,102 @@
+// Package compose turns a Compose file into a specification, in which each container is a guest.
+//
+// The library of Docker Compose reads and merges the files, but forgets their lines, so places.go finds these again.
+// keys.go says what becomes of each key.
+package compose
+
+import (
+	"context"
+	"regexp"
+	"slices"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"fermata/coordinator/spec"
+	"fermata/protocol/fault"
+	"fermata/protocol/typed"
+)
+
+// Options say which project to read.
+type Options struct {
+	Files   []string // each overrides the ones before it, and paths start beside the first
+	Flags   Flags
+	Environ []string // NAME=VALUE
+	Name    string   // replaces that of the project, unless it is empty
+	Text    []byte   // of the first file, if the caller has read it, which it must for "-"
+}
+
+// Project is what a Compose file describes.
+type Project struct {
+	Spec    *spec.Spec // until Provide, it names all images as if they were in registries
+	Notices []string   // warnings of what differs from Docker, each with its file and line
+
+	model   *types.Project
+	noBuild bool
+}
+
+// Is reports whether a file is meant for Compose, and so is neither a specification nor a campaign.
+func Is(text []byte) bool {
+	f := parseFile("", typed.YAML(text))
+	if f.syntax.Count > 0 {
+		return regexp.MustCompile(`(?m)^services:`).Match(f.text)
+	}
+	has := func(name string) bool {
+		return slices.ContainsFunc(f.roots, func(root node) bool { return root.at(name).Node != nil })
+	}
+	return (has("services") || has("include")) && !has("guests") && !has("spec")
+}
+
+// Read reads a project. It builds and pulls nothing. Mistakes in the files come all at once, as *yamlwalk.Problems.
+func Read(ctx context.Context, o Options) (*Project, error) {
+	if len(o.Files) == 0 {
+		return nil, fault.New(fault.Invalid, "no Compose file is named")
+	}
+	r := &reading{flags: o.Flags}
+	var s *spec.Spec
+	var err error
+	warnings := warningsOf(func() { s, err = r.read(ctx, o) })
+	if err != nil {
+		return nil, err
+	}
+	if err := r.err(); err != nil {
+		return nil, err
+	}
+	r.passOn(warnings)
+	return &Project{Spec: s, Notices: r.notices(), model: r.model, noBuild: o.Flags.NoBuild}, nil
+}
+
+// reading is the state of one Read.
+type reading struct {
+	report
+	flags  Flags
+	model  *types.Project
+	guests map[string][]string // of each service
+}
+
+// read returns an error only for what is no problem of a line.
+func (r *reading) read(ctx context.Context, o Options) (*spec.Spec, error) {
+	in, err := r.open(o)
+	if err != nil {
+		return nil, err
+	}
+	// The library stops at its first objection. Without its checks, it gets far enough for ours, which go on.
+	_, _, objection := in.load(ctx, true)
+	var tree map[string]any
+	if r.model, tree, err = in.load(ctx, false); err != nil {
+		if objection == nil {
+			objection = err
+		}
+		r.objection(objection)
+		return nil, nil
+	}
+	if err := r.flags.check(r.model); err != nil {
+		return nil, err
+	}
+	r.scale()
+	r.checkKeys(tree)
+	s, err := r.cluster()
+	if objection != nil && (len(r.problems) == 0 || !isRepeated(objection)) {
+		r.objection(objection)
+	}
+	return s, err
+}
