@@ -209,8 +209,16 @@ vet: ## run only go vet and staticcheck, which needs no golangci-lint
 LINTER ?= build/tools/golangci-lint
 
 .PHONY: lint
-lint: $(filter build/tools/%,$(LINTER)) ## run golangci-lint, with vet and staticcheck, on all or on LINT_PACKAGES
+lint: lint-go lint-python ## run both of the following
+
+.PHONY: lint-go
+lint-go: $(filter build/tools/%,$(LINTER)) ## run golangci-lint, with vet and staticcheck, on all or on LINT_PACKAGES
 	.ci/lint $(LINTER) $(LINT_PACKAGES)
+
+.PHONY: lint-python
+lint-python: ## run flake8 and a strict mypy on the Python client and its tests
+	@hash flake8 mypy pytest 2>/dev/null || .ci/install lint
+	cd protocol/python && flake8 src tests && mypy --cache-dir '$(CURDIR)/build/mypy'
 
 # Tools with many dependencies have modules of their own, so that Fermata's module does not need them.
 build/tools/%: .ci/tools/%/go.mod

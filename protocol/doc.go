@@ -16,6 +16,7 @@
 //	fault       error classes, with their exit statuses and gRPC codes
 //	identity    the certificate authority, roles, and who may call what
 //	client      the Go client for operators, tests and other modules
+//	python      the Python client, which runs the command line, and its fixtures for pytest
 //	attach      a connection to a guest, carried by a call
 //	login       the ssh keys of a cluster
 //	address     addresses of services
