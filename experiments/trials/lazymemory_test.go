@@ -62,7 +62,7 @@ func (r restoreRig) killSoon(node string, agent bool) {
 }
 
 // TestLong_LazyMemory restarts guests before their memory is there, and lets everything fail that they then depend on.
-// It takes about 2 minutes.
+// It takes about 4 minutes.
 func TestLong_LazyMemory(t *testing.T) {
 	mustrun.Need(t, mustrun.FUSE)
 	repository, err := labrun.NewFaultyRepository(t.TempDir())
@@ -96,6 +96,18 @@ func TestLong_LazyMemory(t *testing.T) {
 			r.restoreExactly(lazily, "restart", last, "--lazy")
 			r.exchanging(stepBudget)
 		}
+	})
+	r.part("rescue while memory trickles in", func(r restoreRig) {
+		r.slowly()
+		const outage = 75 * time.Second // longer than the coordinator waits for a node that reports no progress
+		repository.SlowReads(256 << 10)
+		defer repository.SlowReads(0)
+		slow := time.AfterFunc(outage, func() { repository.SlowReads(0) })
+		last = r.checkpoint("--mode", "stop", "--then", "stop").ID
+		if slow.Stop() {
+			r.Fatal("memory has arrived too early for this trial")
+		}
+		r.restoreExactly(lazily, "restart", last, "--lazy")
 	})
 	r.part("agent hangs", func(r restoreRig) {
 		r.slowly()

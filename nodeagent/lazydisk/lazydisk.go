@@ -324,3 +324,11 @@ func (d *Disks) AwaitOverlays(ctx context.Context, g *guest.Guest, patience time
 		return !s.overlaysLack, err
 	})
 }
+
+// MissingBytes returns how much of all disks and memory had not arrived at the last call to the filler.
+func (d *Disks) MissingBytes() (n uint64) {
+	for _, r := range d.last.Load().reports {
+		n += uint64(max(r.MissingBytes, r.Memory.MissingBytes))
+	}
+	return n
+}

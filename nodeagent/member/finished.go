@@ -63,7 +63,7 @@ func (g *guestCut) chooseOverlays() {
 func (s resumedSession) persistFinished(
 	ctx context.Context, g *guestCut, meter *storage.Meter,
 ) (_ *api.GuestImage, err error) {
-	if err := s.node.Lazy.AwaitOverlays(ctx, g.Guest, lazyPatience); err != nil {
+	if err := s.awaitOverlays(ctx, g.Guest); err != nil {
 		return nil, err
 	}
 	image := &api.GuestImage{Guest: g.Spec.Name, PoweredOff: true}

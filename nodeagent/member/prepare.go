@@ -48,6 +48,13 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		node: r.node, cluster: r.cluster, epoch: uint64(a.Round.Epoch), storedBases: w.storedBases,
 		options: a.Options, budget: a.Options.PauseBudget, pages: stored, endCut: func() {}, between: stepOther,
 		disks: &w.disks,
+		arrival: arrival{
+			final: a.Options.LastChance || a.Options.Stay > 0, missing: r.node.Lazy.MissingBytes,
+			report: func(done, total uint64) {
+				r.total.Store(total)
+				r.done.Store(done)
+			},
+		},
 	}
 	if a.Options.Cut == round.CutBarrier {
 		s.between = stepChannels
@@ -80,7 +87,12 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		s.beginUsage(ctx, g)
 	}
 	for _, g := range r.cluster.Finished() { // persist would wait for them, too, but its failure costs more
-		if err := r.node.Lazy.AwaitOverlays(ctx, g, lazyPatience); err != nil {
+		if err := s.awaitOverlays(ctx, g); err != nil {
+			return next, err
+		}
+	}
+	if a.Options.Mode == round.ModeStop { // before hooks freeze the guests
+		if err := s.awaitCopied(ctx); err != nil {
 			return next, err
 		}
 	}

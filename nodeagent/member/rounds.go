@@ -240,6 +240,8 @@ func (r *Rounds) Progress() (done, total uint64) {
 	if arming == nil {
 		return r.done.Load(), r.total.Load()
 	}
+	done = r.done.Load() // of the arrival, so that the progress does not fall back
+	total = done
 	for _, t := range *arming {
 		d, all := t.Progress()
 		done, total = done+uint64(d), total+uint64(all)

@@ -42,6 +42,7 @@ type session struct {
 	endCut  func() // ends the cut in the data plane, if one has begun
 	between step   // step to which time between other steps counts: stepChannels in a barrier cut, else stepOther
 	guests  []*guestCut
+	arrival arrival
 
 	stopGates func() // ends keepGates; nil before that
 

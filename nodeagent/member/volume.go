@@ -96,10 +96,7 @@ func (s *session) chooseMemory(ctx context.Context, g *guestCut) error {
 			Name: m.Name, Path: m.Path, Offset: m.Offset, Size: int64(m.Size), Memory: true,
 		}))
 	}
-	if err := g.draft.EndRelay(); err != nil {
-		return err
-	}
-	return s.node.Lazy.AwaitMemory(ctx, g.Guest, lazyPatience)
+	return s.awaitMemory(ctx, g)
 }
 
 // writableDisks returns how many disks the checkpoint contains.
@@ -163,7 +160,7 @@ func (s *session) arm(ctx context.Context, way pages.Way) error {
 			}
 		}
 		if slices.ContainsFunc(g.volumes, func(v *volume) bool { return v.step == stepDisks && v.way == pages.Copied }) {
-			return s.node.Lazy.AwaitOverlays(ctx, g.Guest, lazyPatience) // their files are copied
+			return s.awaitOverlays(ctx, g.Guest) // their files are copied
 		}
 		return nil
 	})
@@ -176,10 +173,6 @@ func (s *session) beside(work func() error) error {
 	}
 	return pacer.Background(work)
 }
-
-// lazyPatience bounds how long a round waits for lazy disks. The coordinator allows about a minute for the
-// whole preparation.
-const lazyPatience = 20 * time.Second
 
 // rearm repeats the preparation for what a guest has written since arm, which keeps the pause
 // short.
