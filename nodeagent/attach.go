@@ -44,7 +44,7 @@ func (s *nodeServer) AttachGuest(stream attach.Stream) error {
 	case target.GetConsole():
 		err = s.agent.attachConsole(ctx, g, stream, first)
 	case target.GetPort() != 0:
-		err = s.agent.attachPort(ctx, g, uint16(target.GetPort()), stream, first)
+		err = s.agent.attachPort(ctx, g, target, stream, first)
 	default:
 		err = stream.Send(first)
 	}

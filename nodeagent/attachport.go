@@ -20,13 +20,14 @@ import (
 const lossLook = time.Second
 
 func (a *Agent) attachPort(
-	ctx context.Context, g *guest.Guest, port uint16, stream attach.Stream, first *api.AttachReply,
+	ctx context.Context, g *guest.Guest, to *api.AttachTarget, stream attach.Stream, first *api.AttachReply,
 ) error {
-	conn, err := a.wire.ConnectGuest(ctx, g.Cluster, g.Spec.GetName(), port)
+	conn, err := a.wire.Connect(ctx, to)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = conn.Close() }()
+	first.Udp = to.GetUdp()
 	return servePort(ctx, g, stream, first, conn)
 }
 

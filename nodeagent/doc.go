@@ -40,6 +40,7 @@
 //	account     looks up users
 //	cgroup      moves processes into control groups
 //	gatewayctl  (internal) carries resets and counts between gateways and the agent
+//	hostport    (internal) tells the packets of forwarded ports from those of logins
 //	helperproc  (internal) starts the five processes below
 //	ordinary    (internal) tests the agent of an ordinary user
 //

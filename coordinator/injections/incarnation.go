@@ -41,6 +41,12 @@ func (inc incarnation) evasion(f *api.Fault) string {
 	if len(f.GetGuests()) == 0 || len(f.GetTo()) == 0 {
 		guests, _ = inc.wired(f, inc.cards()) // split has reported the error
 	}
+	if host := []string{injection.Host}; inc.namesHost(f) {
+		if slices.Equal(f.GetGuests(), host) || slices.Equal(f.GetTo(), host) {
+			return "" // its frames stay on one node
+		}
+		guests = slices.DeleteFunc(guests, func(g string) bool { return g == injection.Host })
+	}
 	nodes := map[string]bool{}
 	for _, g := range guests {
 		nodes[inc.nodes[g]] = true

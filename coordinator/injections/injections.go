@@ -96,6 +96,10 @@ func (in *Injector) begin(ctx context.Context, whole *api.Injection, dryRun bool
 			return nil, fault.WithHint(fault.New(fault.Mismatch, "the agent of node %s cannot inject faults", node),
 				"upgrade it")
 		}
+		if parts[node].GetHost() && !slices.Contains(inc.injects[node].GetFeatures(), api.FeatureHostFaults) {
+			return nil, fault.WithHint(
+				fault.New(fault.Mismatch, "the agent of node %s is too old for faults that name the host", node), "upgrade it")
+		}
 	}
 	if why := inc.evasion(whole.GetFault()); why != "" { // the nodes keep whole, so an upgrade does not hide this
 		whole.Details, whole.Failures, whole.Shortfalls = []string{"failed: " + why}, []string{why}, []string{why}
@@ -106,6 +110,7 @@ func (in *Injector) begin(ctx context.Context, whole *api.Injection, dryRun bool
 			return c.BeginFault(ctx, &api.BeginFaultRequest{
 				Fence: inc.fence, Cluster: inc.Name, Epoch: inc.Since, Id: whole.GetId(), Whole: whole,
 				Fault: part.GetFault(), Links: part.GetLinks(), Cards: part.GetCards(), CheckOnly: checkOnly,
+				Host: part.GetHost(),
 			})
 		}
 		states, errs := ask(ctx, inc, nodes, begin)
@@ -207,7 +212,10 @@ func (in *Injector) incarnationOf(ctx context.Context, cluster string) (inc inca
 	if err != nil {
 		return inc, err
 	}
-	inc.layout = layout{cluster: cluster, guests: s.GuestSpecs(), nodes: inc.Assignments}
+	inc.layout = layout{cluster: cluster, guests: s.GuestSpecs(), nodes: inc.Assignments, gateways: map[string]bool{}}
+	for _, n := range s.Networks {
+		inc.gateways[n.Name] = n.Gateway != nil
+	}
 	infos, err := in.cfg.Store.NodesNamed(ctx, inc.AssignedNodes())
 	for _, info := range infos {
 		if slices.Contains(info.GetFeatures(), api.FeatureFaults) {

@@ -18,6 +18,8 @@ type layout struct {
 	cluster string
 	guests  []*api.GuestSpec
 	nodes   map[string]string // by guest
+
+	gateways map[string]bool // whether a network has one, by its name
 }
 
 func (l layout) names() []string { return slices.Sorted(maps.Keys(l.nodes)) }
@@ -25,7 +27,7 @@ func (l layout) names() []string { return slices.Sorted(maps.Keys(l.nodes)) }
 // split returns the part of each node that has to act, by its name. The parts lack what is equal for all faults.
 func (l layout) split(f *api.Fault) (map[string]*api.BeginFaultRequest, error) {
 	for _, g := range slices.Concat(f.GetGuests(), f.GetTo()) {
-		if _, found := l.nodes[g]; !found {
+		if _, found := l.nodes[g]; !found && !l.isHost(f, g) {
 			return nil, fault.WithHint(fault.New(fault.NotFound, "cluster %s has no guest %q", l.cluster, text.Clip(g, 64)),
 				text.DidYouMean(g, l.names()))
 		}
@@ -45,25 +47,35 @@ func (l layout) split(f *api.Fault) (map[string]*api.BeginFaultRequest, error) {
 	return parts, nil
 }
 
-// splitWire gives a part to each node with a guest whose incoming frames can be struck.
+// splitWire gives a part to each node with a guest whose incoming frames can be struck. Frames for the host are
+// struck on the node of their sender.
 func (l layout) splitWire(f *api.Fault) (map[string]*api.BeginFaultRequest, error) {
 	cards := l.cards()
 	wired, err := l.wired(f, cards)
 	if err != nil {
 		return nil, err
 	}
-	parts := map[string]*api.BeginFaultRequest{}
+	parts, host := map[string]*api.BeginFaultRequest{}, l.namesHost(f)
+	if host {
+		if err := l.checkHost(f, cards); err != nil {
+			return nil, err
+		}
+	}
 	partFor := func(receiver string) *api.BeginFaultRequest {
 		node := l.nodes[receiver]
 		if parts[node] == nil {
-			parts[node] = &api.BeginFaultRequest{Fault: f, Cards: cards}
+			parts[node] = &api.BeginFaultRequest{Fault: f, Cards: cards, Host: host}
 		}
 		return parts[node]
 	}
 	if f.GetKind() == injection.Partition {
 		links, err := injection.Links(f, wired)
 		for _, link := range links {
-			part := partFor(link.GetTo())
+			at := link.GetTo()
+			if l.isHost(f, at) {
+				at = link.GetFrom()
+			}
+			part := partFor(at)
 			part.Links = append(part.Links, link)
 		}
 		return parts, err
@@ -78,11 +90,13 @@ func (l layout) splitWire(f *api.Fault) (map[string]*api.BeginFaultRequest, erro
 	if len(from) == 1 && slices.Equal(from, to) {
 		return nil, fault.New(fault.Invalid, "no frame goes from guest %s to itself", from[0])
 	}
-	if !f.GetOneWay() {
+	if !f.GetOneWay() || host && slices.Contains(to, injection.Host) {
 		to = slices.Concat(from, to)
 	}
 	for _, g := range to {
-		partFor(g)
+		if !l.isHost(f, g) {
+			partFor(g)
+		}
 	}
 	return parts, nil
 }
@@ -125,7 +139,7 @@ func (l layout) wired(f *api.Fault, cards []*api.GuestCard) ([]string, error) {
 		return nil, fault.New(fault.Invalid, "no guest of cluster %s has a card on %s", l.cluster, where)
 	}
 	for _, g := range named {
-		if !on[g] {
+		if !on[g] && !l.isHost(f, g) {
 			return nil, fault.New(fault.Invalid, "guest %s has no card on %s", g, where)
 		}
 	}

@@ -47,7 +47,7 @@ func (s *Server) call(ctx context.Context, f *fabric.Fabric, in incoming) (out r
 		err = f.Refill(r.Cluster, r.Guest)
 	case opDurable:
 		f.Durable(r.Cluster, r.Epoch)
-	case opBeginFault:
+	case opBeginFault, opHostFault:
 		err = f.BeginFault(r.Cluster, r.Since, r.Rule, r.CheckOnly)
 	case opReadFault:
 		out.Fault, err = f.ReportFault(r.Cluster, r.ID, r.End)

@@ -11,7 +11,11 @@ import (
 
 // BeginFault implements Plane.
 func (c *Client) BeginFault(cluster string, since uint64, rule impair.Rule, checkOnly bool) error {
-	err := c.do(request{Op: opBeginFault, Cluster: cluster, Since: since, Rule: rule, CheckOnly: checkOnly})
+	begin := opBeginFault
+	if rule.Host {
+		begin = opHostFault
+	}
+	err := c.do(request{Op: begin, Cluster: cluster, Since: since, Rule: rule, CheckOnly: checkOnly})
 	switch {
 	case isUnknownRequest(err):
 		return fmt.Errorf("%w: the node's data plane runs an older build, and could not hand over to the agent's",

@@ -83,6 +83,7 @@ const (
 	opEndCut       op = "end-cut"
 	opTrace        op = "trace"
 	opBeginFault   op = "begin-fault"
+	opHostFault    op = "host-fault" // BeginFault with Rule.Host, which older builds would ignore
 	opReadFault    op = "read-fault"
 	opJoinTap      op = "join-tap" // Join with PortConfig.Kernel; its peers are the members
 	opRefill       op = "refill"

@@ -76,4 +76,7 @@ func (c *cluster) applyFaults() {
 	for _, p := range c.allPorts() {
 		p.ApplyFaults()
 	}
+	for _, u := range c.uplinks() {
+		u.applyFaults()
+	}
 }

@@ -53,6 +53,7 @@ type uplinkState struct {
 	Durable uint64
 	Queue   []frame.Frame
 	Stats   UplinkStats
+	Kept    []impair.Waiting // by faults; not in FrameData, so that a build without them can read the state
 }
 
 type learntState struct {
@@ -200,7 +201,9 @@ func (n *network) freeze() (s networkState, err error) {
 		}
 	}
 	if u := n.uplink; u != nil {
+		kept := u.takeKept() // first, because its alarm adds to the queue
 		s.Uplink = &uplinkState{Outside: u.outside, Gateway: u.gateway.AsSlice(), Durable: u.durable, Queue: u.queue.All(), Stats: u.snapshot()}
+		s.Uplink.Kept = kept
 		s.Uplink.Device, err = descriptor.Inheritable(u.device.(*os.File))
 	}
 	return s, err
@@ -298,5 +301,5 @@ func (n *network) resume(s networkState) error {
 	u.spoofed.Store(u.stats.Spoofed)
 	u.missed.Store(u.stats.Dropped.Room)
 	u.queue.PushFront(s.Uplink.Queue)
-	return nil
+	return u.resumeKept(s.Uplink.Kept)
 }

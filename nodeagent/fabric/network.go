@@ -158,7 +158,7 @@ func (n *network) switchFromUplink(data []byte) (missed uint64) {
 	to, known, all := n.route(station{outside: true}, data)
 	fr := frame.Frame{Data: data, Epoch: frame.Colourless, Flooded: !known}
 	if all.uplink.isGateway() {
-		all.links = nil
+		all.links, fr.Sender = nil, all.uplink.senderOf(data)
 	}
 	note := func(taken bool) {
 		if !taken {

@@ -121,9 +121,12 @@ func (n *network) publish(p *Port, epoch uint64, data []byte) {
 }
 
 // publishHit sends a frame for p that a fault has struck to all traces.
-func (n *network) publishHit(p *Port, hit impair.Hit) {
+func (n *network) publishHit(p *Port, hit impair.Hit) { n.publishHitFor(p.Key().Guest, p, hit) }
+
+// publishHitFor is publishHit for any receiver. The frame appears at p.
+func (n *network) publishHitFor(receiver string, p *Port, hit impair.Hit) {
 	if len(*n.traces.Load()) > 0 {
-		struck := fmt.Sprintf("fault %s: %s, from %s to %s", hit.Rule, hit.Action, hit.From, p.Key().Guest)
+		struck := fmt.Sprintf("fault %s: %s, from %s to %s", hit.Rule, hit.Action, hit.From, receiver)
 		n.publishEvent(p, Traced{Epoch: hit.Frame.Epoch, Data: hit.Frame.Data, Struck: struck})
 	}
 }

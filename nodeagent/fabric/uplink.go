@@ -8,8 +8,10 @@ import (
 	"os"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"fermata/nodeagent/fabric/frame"
+	"fermata/nodeagent/fabric/impair"
 	"fermata/nodeagent/fabric/internal/buffer"
 	"fermata/protocol/outside"
 )
@@ -72,6 +74,8 @@ type uplink struct {
 	durable uint64                   // guarded by mu; epoch of the newest checkpoint known to be durable
 	queue   frame.Queue[frame.Frame] // guarded by mu; held frames, oldest first
 	stats   UplinkStats              // guarded by mu
+	toHost  *impair.Line             // guarded by mu; see hostfaults.go
+	alarm   *time.Timer              // guarded by mu; nil: no frame has waited in toHost yet
 }
 
 // AttachUplink joins a network of a cluster to a device of this node. A network may have only
@@ -108,6 +112,7 @@ func (f *Fabric) attachUplink(cfg UplinkConfig) error {
 	u := &uplink{
 		network: n, outside: cfg.Outside, device: cfg.Device, gateway: cfg.Gateway, done: make(chan struct{}),
 		queue: frame.NewQueue[frame.Frame](&f.memory), stats: UplinkStats{Network: cfg.Network},
+		toHost: impair.NewHostLine(&c.faults, &f.memory, cfg.Network),
 	}
 	replaced, ok := n.setUplink(u)
 	if !ok {
@@ -157,6 +162,15 @@ func (u *uplink) send(fr frame.Frame) {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
+	if !u.impair(fr) {
+		u.admit(fr, use)
+	}
+}
+
+// admit applies the policy to an outgoing frame.
+//
+// Preconditions: mu is held.
+func (u *uplink) admit(fr frame.Frame, use purpose) {
 	switch {
 	case u.closed:
 		u.stats.Dropped.Closed++
@@ -291,6 +305,7 @@ func (u *uplink) close() error {
 	u.stats.Dropped.Closed += uint64(u.queue.Len())
 	u.queue.Clear()
 	u.mu.Unlock()
+	u.takeKept()
 	close(u.done)
 	err := u.device.Close()
 	u.reader.Wait()

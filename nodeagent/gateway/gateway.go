@@ -13,10 +13,12 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"math/rand/v2"
 	"net"
 	"net/netip"
 	"strconv"
 	"sync"
+	"sync/atomic"
 
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/tcpip/header"
@@ -25,6 +27,7 @@ import (
 	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
 	"gvisor.dev/gvisor/pkg/tcpip/transport/udp"
 
+	"fermata/nodeagent/internal/hostport"
 	"fermata/protocol/subnet"
 )
 
@@ -65,6 +68,8 @@ type Gateway struct {
 	stack *stack.Stack
 	link  *link
 
+	portTurn atomic.Uint32 // see forwardedPort
+
 	mu      sync.Mutex
 	ending  bool // guarded by mu
 	workers sync.WaitGroup
@@ -96,6 +101,7 @@ func New(cfg Config) (*Gateway, error) {
 			hosts: &hostsFile{path: "/etc/hosts"}, resolvConf: "/etc/resolv.conf", port: strconv.Itoa(dnsPort),
 		},
 	}
+	g.portTurn.Store(rand.Uint32()) // restored guests remember the connections of an earlier gateway
 	if cfg.Resolve != nil {
 		g.resolver = addressResolver(cfg.Resolve)
 	}
@@ -167,6 +173,7 @@ func (g *Gateway) configure() error {
 	retries := tcpip.TCPMaxRetriesOption(math.MaxUint32)
 	errs := []error{
 		asError(g.stack.CreateNIC(nicID, g.link)),
+		asError(g.stack.SetPortRange(hostport.Last+1, math.MaxUint16)),
 		asError(g.stack.SetTransportProtocolOption(tcp.ProtocolNumber, &sack)),
 		asError(g.stack.SetTransportProtocolOption(tcp.ProtocolNumber, &recovery)),
 		asError(g.stack.SetTransportProtocolOption(tcp.ProtocolNumber, &retries)),

@@ -57,7 +57,7 @@ func newGuestConn(events *waiter.Queue, endpoint tcpip.Endpoint, login bool) *gu
 }
 
 // dialGuest connects from one of the gateway's addresses. The stack's own dialler hides the endpoint.
-func (g *Gateway) dialGuest(ctx context.Context, from netip.Addr, to netip.AddrPort) (*guestConn, error) {
+func (g *Gateway) dialGuest(ctx context.Context, from, to netip.AddrPort) (*guestConn, error) {
 	var events waiter.Queue
 	endpoint, failure := g.stack.NewEndpoint(tcp.ProtocolNumber, ipv4.ProtocolNumber, &events)
 	if failure != nil {
@@ -66,7 +66,8 @@ func (g *Gateway) dialGuest(ctx context.Context, from netip.Addr, to netip.AddrP
 	entry, answered := waiter.NewChannelEntry(waiter.WritableEvents)
 	events.EventRegister(&entry)
 	defer events.EventUnregister(&entry)
-	if failure = endpoint.Bind(fullAddress(from, 0)); failure == nil {
+	endpoint.SocketOptions().SetReuseAddress(from.Port() != 0) // connections to other ports may have it, too
+	if failure = endpoint.Bind(fullAddress(from.Addr(), from.Port())); failure == nil {
 		failure = endpoint.Connect(fullAddress(to.Addr(), to.Port()))
 	}
 	if _, started := failure.(*tcpip.ErrConnectStarted); started {
@@ -80,7 +81,7 @@ func (g *Gateway) dialGuest(ctx context.Context, from netip.Addr, to netip.AddrP
 	}
 	switch failure.(type) {
 	case nil, *tcpip.ErrConnectionReset, *tcpip.ErrAborted: // the guest may have accepted, spoken and gone already
-		return newGuestConn(&events, endpoint, from == g.address), nil
+		return newGuestConn(&events, endpoint, from.Addr() == g.address), nil
 	default:
 		endpoint.Close()
 		return nil, asError(failure)

@@ -10,6 +10,8 @@ import (
 	"net/netip"
 	"time"
 
+	"gvisor.dev/gvisor/pkg/tcpip/transport/tcp"
+
 	"fermata/internal/tcpend"
 	"fermata/nodeagent/internal/gatewayctl"
 	"fermata/protocol/wait"
@@ -29,8 +31,9 @@ const (
 const (
 	// DialBudget is how long a guest has to accept or refuse a connection.
 	DialBudget = 10 * time.Second
-	// maxAccepted bounds the connections of one listener. Further clients wait in its backlog.
-	maxAccepted = 1024
+	// maxAccepted bounds the connections of one listener. Further clients wait in its backlog. It is
+	// what a coordinator relays to one cluster, so that published ports leave room for logins.
+	maxAccepted = 2048
 	acceptPause = 100 * time.Millisecond // after an error, such as a lack of descriptors
 )
 
@@ -111,7 +114,8 @@ func (g *Gateway) serveDial(ctx context.Context, agent stream) {
 		_ = json.NewEncoder(agent).Encode(g.report()) // the agent may only have looked whether the gateway runs
 		return
 	}
-	framed := err == nil && string(request) == gatewayctl.Framed
+	kind := string(request)
+	framed := err == nil && (kind == gatewayctl.Framed || kind == gatewayctl.Forwarded || kind == gatewayctl.Datagrams)
 	if framed {
 		_, err = io.ReadFull(agent, request)
 	}
@@ -119,7 +123,15 @@ func (g *Gateway) serveDial(ctx context.Context, agent stream) {
 	if err != nil || to.UnmarshalBinary(request) != nil {
 		return
 	}
-	guest, outcome := g.connect(ctx, g.address, to)
+	var port uint16
+	switch kind {
+	case gatewayctl.Datagrams:
+		g.serveDatagrams(ctx, agent, to)
+		return
+	case gatewayctl.Forwarded:
+		port = g.forwardedPort(tcp.ProtocolNumber, to)
+	}
+	guest, outcome := g.connect(ctx, netip.AddrPortFrom(g.address, port), to)
 	_, _ = agent.Write([]byte{outcome}) // if the agent has gone, splice notices
 	if framed {
 		agent = gatewayctl.NewConn(agent)
@@ -131,15 +143,15 @@ func (g *Gateway) serveDial(ctx context.Context, agent stream) {
 
 func (g *Gateway) forwardTo(to netip.AddrPort) func(context.Context, stream) {
 	return func(ctx context.Context, client stream) {
-		if guest, outcome := g.connect(ctx, g.forwarder, to); outcome == connected {
+		if guest, outcome := g.connect(ctx, netip.AddrPortFrom(g.forwarder, 0), to); outcome == connected {
 			splice(ctx, guest, endOf(client))
 		}
 	}
 }
 
-func (g *Gateway) connect(ctx context.Context, from netip.Addr, to netip.AddrPort) (*guestConn, byte) {
+func (g *Gateway) connect(ctx context.Context, from, to netip.AddrPort) (*guestConn, byte) {
 	budget := DialBudget
-	if from == g.forwarder {
+	if from.Addr() == g.forwarder {
 		budget = outsidePatience // the guest's answer may be held until a checkpoint; TCP gives up by itself
 	}
 	ctx, cancel := context.WithTimeout(ctx, budget)

@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"net/netip"
 	"sync"
@@ -126,11 +127,11 @@ func (g *Gateway) translateUDP(ctx context.Context, r *udp.ForwarderRequest) boo
 
 // relay passes datagrams both ways, and calls used for each. It calls end, which closes a and b, when one side fails
 // or both are idle.
-func relay(ctx context.Context, a, b net.Conn, used, end func()) {
+func relay(ctx context.Context, a, b io.ReadWriter, used, end func()) {
 	defer context.AfterFunc(ctx, end)()
 	idle := time.AfterFunc(udpIdle, end)
 	defer idle.Stop()
-	pass := func(to, from net.Conn) {
+	pass := func(to, from io.ReadWriter) {
 		defer end()
 		buf := make([]byte, maxDatagram)
 		for {

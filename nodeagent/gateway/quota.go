@@ -96,7 +96,7 @@ func (q *quota) addFlow(end func()) (used, remove func()) {
 }
 
 func (g *Gateway) report() gatewayctl.Report {
-	r := gatewayctl.Report{Frames: true, Refusals: map[netip.Addr]gatewayctl.Refusals{}}
+	r := gatewayctl.Report{Frames: true, Forwards: true, Refusals: map[netip.Addr]gatewayctl.Refusals{}}
 	for address, q := range g.quotas {
 		q.mu.Lock()
 		if q.refusals != (gatewayctl.Refusals{}) {

@@ -11,6 +11,7 @@ import (
 	"fermata/nodeagent/gateway"
 	"fermata/nodeagent/internal/gatewayctl"
 	"fermata/nodeagent/journal"
+	"fermata/protocol/api"
 	"fermata/protocol/attach"
 	"fermata/protocol/fault"
 	"fermata/protocol/subnet"
@@ -25,20 +26,32 @@ import (
 // On error: class unavailable says that a later attempt may succeed. It wraps gateway.ErrRefused or
 // gateway.ErrUnanswered if the guest is the reason.
 func (w *Wire) ConnectGuest(ctx context.Context, cluster, name string, port uint16) (attach.Duplex, error) {
-	r, err := w.routeTo(cluster, name, port)
+	return w.Connect(ctx, &api.AttachTarget{Cluster: cluster, Guest: name, Port: uint32(port)})
+}
+
+// Connect is ConnectGuest for the port of a target, which may be a forwarded one, or one of UDP.
+func (w *Wire) Connect(ctx context.Context, to *api.AttachTarget) (attach.Duplex, error) {
+	r, err := w.routeTo(to.GetCluster(), to.GetGuest(), uint16(to.GetPort()))
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*gateway.DialBudget)
 	defer cancel()
-	// An old gateway may have been replaced since the latest report, but never by an old one.
-	report := w.refusalCounts()[cluster][r.network.Name]
-	if !report.Frames {
-		if report, err = w.askGateway(ctx, r.cluster, r.network); err != nil {
-			return nil, w.gatewayDown(r.network, err)
-		}
+	report, err := w.offersOf(ctx, r.cluster, r.network)
+	var kind string
+	switch {
+	case err != nil:
+		return nil, err
+	case to.GetUdp() && !report.Forwards:
+		return nil, w.gatewayTooOld(r.network, "UDP ports")
+	case to.GetUdp():
+		kind = gatewayctl.Datagrams
+	case to.GetForwarded() && report.Forwards:
+		kind = gatewayctl.Forwarded
+	case report.Frames:
+		kind = gatewayctl.Framed
 	}
-	control, err := w.dialThrough(ctx, r, report.Frames)
+	control, err := w.dialThrough(ctx, r, kind)
 	switch {
 	case err != nil:
 		return nil, err
@@ -59,7 +72,7 @@ func (w *Wire) DialGuest(ctx context.Context, cluster, name string, port uint16)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*gateway.DialBudget)
 	defer cancel()
-	return w.dialThrough(ctx, r, false)
+	return w.dialThrough(ctx, r, "")
 }
 
 // route is the way to a port of a guest.
@@ -97,17 +110,36 @@ func (w *Wire) askGateway(ctx context.Context, rec journal.Cluster, n subnet.Net
 	return report, errors.Join(err, control.Close())
 }
 
+// offersOf returns a report that says what a gateway understands.
+func (w *Wire) offersOf(ctx context.Context, rec journal.Cluster, n subnet.Network) (gatewayctl.Report, error) {
+	// An old gateway may have been replaced since the latest report, but never by an old one.
+	if report := w.refusalCounts()[rec.Name][n.Name]; report.Forwards {
+		return report, nil
+	}
+	report, err := w.askGateway(ctx, rec, n)
+	if err != nil {
+		return report, w.gatewayDown(n, err)
+	}
+	return report, nil
+}
+
+func (w *Wire) gatewayTooOld(n subnet.Network, what string) error {
+	return fault.WithHint(
+		fault.New(fault.Mismatch, "the gateway of network %s on node %s is too old for %s", n.Name, w.Host.Node, what),
+		"take a checkpoint and restart the cluster, which replaces it")
+}
+
 func (w *Wire) gatewayDown(n subnet.Network, err error) error {
 	return fault.Wrap(fault.Unavailable, err, "the gateway of network %s on node %s is down", n.Name, w.Host.Node)
 }
 
-func (w *Wire) dialThrough(ctx context.Context, r route, framed bool) (*net.UnixConn, error) {
+func (w *Wire) dialThrough(ctx context.Context, r route, kind string) (*net.UnixConn, error) {
 	control, err := w.dialGateway(r.cluster, r.network)
 	if err != nil {
 		return nil, w.gatewayDown(r.network, err)
 	}
-	if framed {
-		_, err = io.WriteString(control, gatewayctl.Framed) // a new socket has room for it
+	if kind != "" {
+		_, err = io.WriteString(control, kind) // a new socket has room for it
 	}
 	if err == nil {
 		err = gateway.Dial(ctx, control, r.to)

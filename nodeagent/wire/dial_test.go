@@ -19,6 +19,8 @@ import (
 
 	"fermata/internal/machinetest"
 	"fermata/nodeagent/journal"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
 	"fermata/protocol/outside"
 	"fermata/protocol/subnet"
 	"fermata/protocol/wait/waittest"
@@ -73,6 +75,12 @@ func TestConnectGuest_ThroughAnOlderGateway(t *testing.T) {
 	if got, err := io.ReadAll(limited(t, r.login())); string(got) != "plain" || err != nil {
 		t.Errorf("read %q, %v", got, err)
 	}
+	_, err = r.Connect(t.Context(), &api.AttachTarget{Cluster: "c", Guest: "g", Port: echoPort, Udp: true})
+	for _, err := range []error{err, r.inject(&api.Fault{Kind: "drop", Guests: []string{"host"}}, true)} {
+		if fault.ClassOf(err) != fault.Mismatch {
+			t.Errorf("%v, want a refusal of what the gateway does not know", err)
+		}
+	}
 	r.collectRefusals(t.Context())
 	if counts := r.Refusals("c", "10.77.0.10"); counts != nil {
 		t.Errorf("refusals %v, want none", counts)
@@ -95,7 +103,7 @@ func TestConnectGuest_UsesTheCollectedReport(t *testing.T) {
 			answer := "\x00"
 			if _, err := io.ReadFull(agent, make([]byte, 12)); errors.Is(err, io.EOF) {
 				reports.Add(1)
-				answer = `{"frames": true}`
+				answer = `{"frames": true, "forwards": true}`
 			}
 			_, _ = io.WriteString(agent, answer) // the agent notices an error
 			_ = agent.Close()

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -16,6 +17,9 @@ import (
 // reorderWait is how long a frame waits to be overtaken, unless its fault says otherwise. It is half of the shortest
 // retransmission timeout of Linux (TCP_RTO_MIN in include/net/tcp.h).
 const reorderWait = 100 * time.Millisecond
+
+// offerBudget is how long gateways may take to say what they understand. The coordinator waits for 9 s.
+const offerBudget = 8 * time.Second
 
 // actions says what each kind of fault on the wire does to a frame.
 var actions = map[string]impair.Action{
@@ -35,6 +39,9 @@ var actions = map[string]impair.Action{
 // Preconditions: the fault has passed injection.Check.
 func (w *Wire) BeginFault(req *api.BeginFaultRequest, deadline time.Time) error {
 	rule, err := ruleOf(req)
+	if err == nil && rule.Host {
+		err = w.checkHostFault(req.GetCluster())
+	}
 	if err != nil {
 		return err
 	}
@@ -44,6 +51,23 @@ func (w *Wire) BeginFault(req *api.BeginFaultRequest, deadline time.Time) error 
 		return fault.Wrap(fault.Invalid, err, "")
 	}
 	return Fault(err)
+}
+
+// checkHostFault refuses a gateway whose forwarded connections look like logins, and so would evade a fault.
+func (w *Wire) checkHostFault(cluster string) error {
+	c := w.Host.Cluster(cluster)
+	if c == nil {
+		return nil // the data plane refuses it
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), offerBudget)
+	defer cancel()
+	rec := c.Record()
+	for _, n := range rec.Gateways {
+		if report, err := w.offersOf(ctx, rec, n); err != nil || !report.Forwards {
+			return cmp.Or(err, w.gatewayTooOld(n, "faults that name the host"))
+		}
+	}
+	return nil
 }
 
 // Cushion keeps a guest that takes too few frames from holding up its senders, for a time. ReadFault ends that earlier.
@@ -76,7 +100,7 @@ func (w *Wire) ReadFault(cluster, id string, end bool) (*api.FaultState, error) 
 func ruleOf(req *api.BeginFaultRequest) (impair.Rule, error) {
 	f := req.GetFault()
 	r := impair.Rule{
-		ID: req.GetId(), Action: actions[f.GetKind()], Seed: f.GetSeed(),
+		ID: req.GetId(), Action: actions[f.GetKind()], Seed: f.GetSeed(), Host: req.GetHost(),
 		Network: f.GetNetwork(), Protocol: impair.Protocol(f.GetProtocol()), Port: uint16(f.GetPort()),
 		Skip: f.GetSkip(), Probability: f.GetProbability(), Count: f.GetCount(), BytesPerSecond: f.GetBytesPerSecond(),
 		Delay:  time.Duration(f.GetDelayUs()) * time.Microsecond,

@@ -32,7 +32,7 @@ func Features() []string {
 		FeatureDiskKinds, FeatureFencing, FeatureGateway, FeatureHooks, FeatureMembersDigest,
 		FeaturePoweredOff, FeatureTakeBack, FeatureTopology, FeatureTrickle, FeatureWatchdogDevice,
 		FeatureLazyMemory, FeatureFaults, FeatureUserDataParts, FeatureFinal, FeatureSignedFrames, FeatureOwnPacks,
-		FeatureRunOn, FeatureAliases,
+		FeatureRunOn, FeatureAliases, FeatureHostFaults,
 	}
 }
 

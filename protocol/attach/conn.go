@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"fermata/protocol/api"
+	"fermata/protocol/fault"
 	"fermata/protocol/login"
 )
 
@@ -60,6 +61,9 @@ func Dial(ctx context.Context, op api.OperatorClient, target *api.AttachTarget) 
 	}
 	if err != nil {
 		return nil, err
+	}
+	if target.GetUdp() && !first.GetUdp() {
+		return nil, fault.New(fault.Mismatch, "the agent of guest %s is too old for UDP ports; upgrade it", target.GetGuest())
 	}
 	c.takesEnd = first.GetTakesEnd()
 	return c, nil

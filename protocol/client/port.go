@@ -34,7 +34,7 @@ func (c *Client) DialGuest(ctx context.Context, cluster, guest string, port uint
 	if port == 0 {
 		return nil, fault.New(fault.Invalid, "port 0: must be between 1 and 65535")
 	}
-	conn, err := c.attach(ctx, &api.AttachTarget{Cluster: cluster, Guest: guest, Port: uint32(port)})
+	conn, err := c.attach(ctx, &api.AttachTarget{Cluster: cluster, Guest: guest, Port: uint32(port), Forwarded: true})
 	if err != nil {
 		return nil, err
 	}

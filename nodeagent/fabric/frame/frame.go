@@ -29,7 +29,8 @@ type Frame struct {
 	// its destination is a group address or unknown.
 	Flooded bool
 	// Sender is the address of the sender's card, by which faults select frames. For a frame from
-	// another node's uplink, it is the source address. It is zero for frames from this node's uplink.
+	// another node's uplink, it is the source address. It is zero for frames from this node's uplink,
+	// but the gateway's address for those of forwarded ports.
 	Sender MAC
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fermata/nodeagent/fabric/frame"
+	"fermata/protocol/injection"
 )
 
 // MaxWaiting limits the frames that one rule keeps for one card from one sender. It is more than the 6 MiB that one TCP
@@ -30,6 +31,7 @@ type Line struct {
 	table          *Table
 	memory         *frame.Memory
 	guest, network string
+	host           bool // only rules with Host apply
 
 	lanes   []*lane // in the order of compare
 	frames  int     // in all lanes
@@ -76,6 +78,13 @@ type transit struct {
 // NewLine returns the line of a guest's card in a network. It charges waiting frames to memory.
 func NewLine(t *Table, memory *frame.Memory, guest, network string) *Line {
 	return &Line{table: t, memory: memory, guest: guest, network: network, next: Never}
+}
+
+// NewHostLine returns the line for the frames from the guests of a network to the host; see Rule.Host.
+func NewHostLine(t *Table, memory *frame.Memory, network string) *Line {
+	l := NewLine(t, memory, injection.Host, network)
+	l.host = true
+	return l
 }
 
 // Idle reports whether frames may bypass the line, because it would do nothing to them.
@@ -182,7 +191,7 @@ const keepResult = 64
 // pass takes a frame through the stages that follow the one with a number.
 func (l *Line) pass(now Time, fr transit, after uint64) {
 	for _, s := range l.table.stages {
-		if s.Number <= after || !s.Status.Active {
+		if s.Number <= after || !s.Status.Active || l.host && !s.Rule.Host {
 			continue
 		}
 		link, covered := s.scope.linkOf(address{l.network, fr.Sender}, l.guest)

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"fermata/nodeagent/fabric/frame"
+	"fermata/protocol/injection"
+	"fermata/protocol/subnet"
 )
 
 // Time is a reading of a monotonic clock that all processes of the node share.
@@ -65,6 +67,10 @@ type Rule struct {
 	Protocol Protocol // empty: all
 	Port     uint16   // source or destination; 0: any
 
+	// Host says that injection.Host in Links, From and To is the other end of forwarded ports. An empty list lacks it.
+	// Its frames have a gateway's address as their sender, and those for it pass a line from NewHostLine.
+	Host bool
+
 	Skip        uint64  // so many matching frames of each link pass first
 	Probability float64 // that a later one is hit; 0 means 1
 	Count       uint64  // of hits on each link; 0: no limit
@@ -113,6 +119,7 @@ type scope struct {
 	links    map[Link]bool
 	from, to map[string]bool
 	oneWay   bool
+	host     bool
 }
 
 func scopeOf(r *Rule) scope {
@@ -120,8 +127,12 @@ func scopeOf(r *Rule) scope {
 	for _, c := range r.Cards {
 		if r.Network == "" || r.Network == c.Network {
 			s.guests[address{c.Network, c.MAC}] = c.Guest
+			if r.Host {
+				s.guests[address{c.Network, subnet.GatewayMAC()}] = injection.Host
+			}
 		}
 	}
+	s.host = r.Host
 	return s
 }
 
@@ -148,5 +159,9 @@ func (s *scope) linkOf(sender address, receiver string) (Link, bool) {
 }
 
 func (s *scope) leads(from, to string) bool {
-	return (len(s.from) == 0 || s.from[from]) && (len(s.to) == 0 || s.to[to])
+	return s.has(s.from, from) && s.has(s.to, to)
+}
+
+func (s *scope) has(side map[string]bool, guest string) bool {
+	return side[guest] || len(side) == 0 && (!s.host || guest != injection.Host)
 }

@@ -6,6 +6,7 @@
 //   - An address and a port: a plain dial; see gateway.Dial. It cannot carry a reset.
 //   - Framed, and then a plain dial: once that has succeeded, both sides speak through a Conn. An agent asks for it
 //     only if the Report offers it, because an older gateway would try to connect to 0.0.0.0.
+//   - Forwarded or Datagrams: like Framed, if the Report offers them.
 package gatewayctl
 
 import (
@@ -21,6 +22,12 @@ import (
 
 // Framed is as long as an address and a port, but no guest has them.
 const Framed = "\x00\x00\x00\x00\x00\x00"
+
+// These take the place of Framed for a port of an operator's machine; see package hostport.
+const (
+	Forwarded = "\x00\x00\x00\x00\x01\x00"
+	Datagrams = "\x00\x00\x00\x00\x02\x00" // for UDP; the Conn carries a datagrams.Stream
+)
 
 // maxReportBytes has room for all counts of more than 5,000 cards on one node.
 const maxReportBytes = 1 << 20
@@ -46,6 +53,8 @@ func (r Refusals) ByReason() map[string]uint64 {
 type Report struct {
 	Frames   bool                    `json:"frames"`             // it understands Framed
 	Refusals map[netip.Addr]Refusals `json:"refusals,omitempty"` // since its start, for the cards that have any
+
+	Forwards bool `json:"forwards,omitempty"` // it understands Forwarded and Datagrams
 }
 
 // Ask uses up a new connection to get the gateway's Report, which is empty if the gateway is too old for one.
