@@ -19,6 +19,7 @@
 //	access      logins to guests: commands, files and ports
 //	upspec      the specification that a file, or the flags of "up" or of a job, stand for
 //	teardown    the removal of a cluster, for "down"
+//	publish     the ports of containers, open on the operator's machine
 //	reboot      the reboot of one guest, and its evidence
 //	cloudinit   whether cloud-init has ended in a guest, and how
 //	attempt     the course of one attempt of a job, for any batch system

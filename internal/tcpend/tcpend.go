@@ -104,6 +104,11 @@ func (c *Conn) CloseWrite() error {
 	return c.tcp.CloseWrite()
 }
 
+// Decline closes the connection as a plain socket does: the peer reads an ordinary end, unless it has sent something.
+func (c *Conn) Decline() {
+	_, _ = c.tcp.SetLinger(-1), c.tcp.Close() // they fail only if it is closed already
+}
+
 // Wait implements End. A peer that has closed its socket resets the next data, or a keep-alive probe once its kernel
 // has forgotten the connection.
 func (c *Conn) Wait() error {

@@ -103,6 +103,19 @@ func (f Forward) Listen() (*net.TCPListener, error) {
 // Serve forwards the connections of l to the guest until ctx ends, and closes l. It resets a connection that fails,
 // and reports why. It also reports, and outlasts, errors of accept. failed may be called concurrently.
 func (f Forward) Serve(ctx context.Context, to *Ports, l *net.TCPListener, failed func(error)) error {
+	return Accept(ctx, l, failed, func(ctx context.Context, client *tcpend.Conn) error {
+		guest, err := to.dial(ctx, f)
+		if err != nil {
+			return err
+		}
+		return tcpend.Splice(ctx, guest, client, attach.MaxDataBytes)
+	})
+}
+
+// Accept is Serve for connections that lead anywhere. It closes each when serve has returned.
+func Accept(
+	ctx context.Context, l *net.TCPListener, failed func(error), serve func(context.Context, *tcpend.Conn) error,
+) error {
 	var conns sync.WaitGroup
 	defer conns.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -125,11 +138,7 @@ func (f Forward) Serve(ctx context.Context, to *Ports, l *net.TCPListener, faile
 		client := tcpend.New(accepted) // so that the client never takes a part for the whole
 		conns.Go(func() {
 			defer func() { _ = client.Close() }()
-			guest, err := to.dial(ctx, f)
-			if err == nil {
-				err = tcpend.Splice(ctx, guest, client, attach.MaxDataBytes)
-			}
-			if err != nil && ctx.Err() == nil {
+			if err := serve(ctx, client); err != nil && ctx.Err() == nil {
 				failed(err)
 			}
 		})

@@ -2,6 +2,7 @@ package access
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"strings"
 	"sync/atomic"
@@ -67,11 +68,11 @@ func (p *Ports) dial(ctx context.Context, f Forward) (tcpend.End, error) {
 	if f.Loopback != "" {
 		return p.dialLoopback(ctx, f)
 	}
-	conn, err := Dial(ctx, p.op, p.guest, f.Port)
+	conn, err := DialForwarded(ctx, p.op, p.guest, f.Port)
 	switch {
 	case err == nil:
-		return callEnd{conn}, nil
-	case isRefusal(err, f):
+		return conn, nil
+	case IsRefusal(err, f.Port):
 		f.Loopback = "localhost"
 		return nil, fault.WithHint(err, "if the service listens only on the guest's loopback address, forward "+f.String())
 	default:
@@ -79,10 +80,23 @@ func (p *Ports) dial(ctx context.Context, f Forward) (tcpend.End, error) {
 	}
 }
 
-// isRefusal reports whether the guest has refused the port of f. Only the text tells that from a daemon that is down.
-func isRefusal(err error, f Forward) bool {
-	return strings.Contains(err.Error(), "port "+f.Target()) && strings.HasSuffix(err.Error(), "connection refused")
+// DialForwarded connects to a TCP port of a guest's card. Faults that name the host strike the connection.
+func DialForwarded(ctx context.Context, op api.OperatorClient, g Guest, port uint16) (tcpend.End, error) {
+	target := &api.AttachTarget{Cluster: g.Cluster, Guest: g.Name, Port: uint32(port), Forwarded: true}
+	conn, err := attach.Dial(ctx, op, target)
+	if err != nil {
+		return nil, err
+	}
+	return callEnd{conn}, nil
 }
+
+// IsRefusal reports whether the guest has refused a port. Only the text tells that from a daemon that is down.
+func IsRefusal(err error, port uint16) bool {
+	return strings.Contains(err.Error(), fmt.Sprint("port ", port)) && strings.HasSuffix(err.Error(), "connection refused")
+}
+
+// IsUnanswered reports whether the guest has neither accepted nor refused a connection in the time that it has.
+func IsUnanswered(err error) bool { return strings.Contains(err.Error(), "): no answer within ") }
 
 func (p *Ports) dialLoopback(ctx context.Context, f Forward) (tcpend.End, error) {
 	for again := true; ; again = false {

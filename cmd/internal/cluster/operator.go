@@ -5,6 +5,7 @@ package cluster
 import (
 	"github.com/spf13/cobra"
 
+	"fermata/cmd/internal/publish"
 	"fermata/cmd/internal/verb"
 )
 
@@ -36,5 +37,6 @@ func Commands(o *verb.Operator, checkpoints ...*cobra.Command) []*cobra.Command 
 		newEventsCommand(op),
 		newOperationsCommand(op),
 		newUICommand(op),
+		publish.ApartCommand(),
 	}
 }
