@@ -46,8 +46,9 @@ func (v *provision) build(ctx context.Context, s types.ServiceConfig) error {
 	// An attestation has the time in it, and would give each build another ID.
 	cmd.Env = slices.Concat(os.Environ(), secrets, []string{"BUILDX_NO_DEFAULT_ATTESTATIONS=1"})
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(s.Build.DockerfileInline), v.progress, v.progress
-	if cmd.Dir = v.model.WorkingDir; cmd.Run() != nil {
-		return cmp.Or(ctx.Err(), error(fault.New(fault.Invalid, "%s build of %s: %s", stores[0], tag, cmd.ProcessState)))
+	cmd.Dir = v.model.WorkingDir
+	if err := cmd.Run(); err != nil {
+		return cmp.Or(ctx.Err(), fault.Wrap(fault.Invalid, err, "%s build of %s", stores[0], tag))
 	}
 	v.built[tag] = stores[0].Source(tag)
 	return nil

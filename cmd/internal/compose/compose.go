@@ -5,11 +5,13 @@
 package compose
 
 import (
+	"cmp"
 	"context"
 	"regexp"
 	"slices"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	"go.yaml.in/yaml/v3"
 
 	"fermata/coordinator/spec"
 	"fermata/protocol/fault"
@@ -43,7 +45,15 @@ func Is(text []byte) bool {
 	has := func(name string) bool {
 		return slices.ContainsFunc(f.roots, func(root node) bool { return root.at(name).Node != nil })
 	}
-	return (has("services") || has("include")) && !has("guests") && !has("spec")
+	return (has("services") || has("include") || f.isAncient()) && !has("guests") && !has("spec")
+}
+
+// isAncient reports whether a file has version 1 of the format, in which the services are at the top.
+func (f *file) isAncient() bool {
+	return len(f.roots) == 1 && f.roots[0].Kind == yaml.MappingNode && f.roots[0].at("services").Node == nil &&
+		f.roots[0].at("include").Node == nil && slices.ContainsFunc(f.roots[0].Content, func(n *yaml.Node) bool {
+		return cmp.Or(node{Node: n}.at("image"), node{Node: n}.at("build")).Node != nil
+	})
 }
 
 // Read reads a project. It builds and pulls nothing. Mistakes in the files come all at once, as *yamlwalk.Problems.
@@ -79,14 +89,15 @@ func (r *reading) read(ctx context.Context, o Options) (*spec.Spec, error) {
 	if err != nil {
 		return nil, err
 	}
+	if r.named == 1 && r.files[0].isAncient() {
+		r.refuse(nil, "this is version 1 of the format, which Docker has given up, too; put all below the key services")
+		return nil, nil
+	}
 	// The library stops at its first objection. Without its checks, it gets far enough for ours, which go on.
 	_, _, objection := in.load(ctx, true)
 	var tree map[string]any
 	if r.model, tree, err = in.load(ctx, false); err != nil {
-		if objection == nil {
-			objection = err
-		}
-		r.objection(objection)
+		r.objection(cmp.Or(objection, err))
 		return nil, nil
 	}
 	if err := r.flags.check(r.model); err != nil {

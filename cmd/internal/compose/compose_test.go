@@ -51,7 +51,7 @@ func same[T any](t *testing.T, got, want T) {
 func TestIs(t *testing.T) {
 	for text, want := range map[string]bool{
 		"\ufeffversion: '3'\r\nservices:\r\n  a: {}\r\n": true, `{"services": {}}`: true, "include: [a]": true,
-		"services:\n\ta: [": true, "name: a\n---\nservices: {}": true,
+		"services:\n\ta: [": true, "name: a\n---\nservices: {}": true, "db: {image: a}": true,
 		"name: a\nguests: []": false, "spec: a\nservices: []": false, "spec:\n  services: {}": false, "": false,
 	} {
 		if Is([]byte(text)) != want {
@@ -83,7 +83,7 @@ services:
     sysctls: [net.core.somaxconn=9]
     volumes: [./conf:/conf:ro, data:/data, /anonymous]
     tmpfs: "/t:size=1m,mode=700,exec"
-    secrets: [key]
+    secrets: [key, pin]
     configs: [{source: inline, uid: "5", mode: 0440}]
     deploy:
       restart_policy: {condition: on-failure, max_attempts: 3}
@@ -91,9 +91,9 @@ services:
   db: {image: redis, scale: 2, ports: ["7000-7001:6379"], entrypoint: [], tty: true}
   tool: {image: x, profiles: [debug], network_mode: host}
 volumes: {data: {}, unused: {external: true}}
-secrets: {key: {file: key}}
+secrets: {key: {file: key}, pin: {environment: PIN}}
 configs: {inline: {content: "a\n"}}
-`}, Flags{Memory: []string{"db=256MiB"}})
+`}, Flags{Memory: []string{"db=256MiB"}}, "PIN=1")
 	dir, app, db := p.model.WorkingDir, p.Spec.Guests[0], p.Spec.Guests[2]
 	same(t, p.Notices, nil)
 	same(t, app.Container, &spec.Container{
@@ -115,6 +115,10 @@ configs: {inline: {content: "a\n"}}
 			{Type: "tmpfs", Target: "/t", SizeBytes: 1 << 20, Mode: new(uint32(0o700)), Exec: true},
 			{Type: "bind", Content: "a\n", Target: "/inline", Mode: new(uint32(0o440)), UID: new(uint32(5)), GID: new(uint32)},
 			{Type: "bind", Source: dir + "/key", Target: "/run/secrets/key", ReadOnly: true},
+			{
+				Type: "bind", Content: "1", Target: "/run/secrets/pin",
+				Mode: new(uint32(0o444)), UID: new(uint32), GID: new(uint32),
+			},
 		},
 	})
 	same(t, db.Container, &spec.Container{
@@ -243,6 +247,7 @@ services:
     ports: ["90:90"] #! 2 replicas
     env_file: none #! no such file
     secrets: [s]
+  e: {image: $IMAGE} #! $IMAGE is empty
 volumes: {shared: {}}
 secrets:
   s: {external: true} #! secrets.s.external
@@ -313,7 +318,8 @@ func TestProvide_WithoutDockerOrPodman(t *testing.T) {
 	} {
 		p := mustRead(t, files{"compose.yaml": "services: {a: {" + keys + "}}"}, Flags{})
 		err := p.Provide(t.Context(), t.Output())
-		if got := p.Spec.Guests[0].Container.Image; err == nil && got != want || err != nil && !strings.Contains(err.Error(), want) {
+		got := p.Spec.Guests[0].Container.Image
+		if err == nil && got != want || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %s, %v; want %s", keys, got, err, want)
 		}
 	}

@@ -31,7 +31,11 @@ func (r *reading) image(s types.ServiceConfig) string {
 	transport, rest, _ := strings.Cut(tag, ":")
 	switch store, stored, isStored := imagestore.Parse(tag); {
 	case s.Image == "" && s.Build == nil && s.Provider == nil:
-		r.refuse(serviceKey(s.Name), "has neither image nor build")
+		if written := r.find(at); written.Node != nil && written.Value != "" {
+			r.refuse(at, "%s is empty; set the variable", written.Value)
+		} else {
+			r.refuse(serviceKey(s.Name), "has neither image nor build")
+		}
 	case s.Build != nil:
 	case isStored:
 		return store.Source(stored)
@@ -98,7 +102,7 @@ func (v *provision) stores(ctx context.Context) []imagestore.Store {
 	return v.answering
 }
 
-// pullsAlways also holds for policies such as daily, because asking the registry costs little if the cache has the image.
+// pullsAlways also holds for policies such as daily, because asking the registry costs little if the image is cached.
 func pullsAlways(s types.ServiceConfig) bool {
 	policy, _, _ := s.GetPullPolicy() // the schema has checked it
 	return s.Image != "" && (policy == types.PullPolicyAlways || policy == types.PullPolicyRefresh)

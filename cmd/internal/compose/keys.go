@@ -40,7 +40,7 @@ const (
 
 var (
 	fileRules = []rule{
-		{keys: "file environment content"},
+		{keys: "file environment content Content"}, // the library adds the last
 		{treatment: harmless, keys: "name labels"},
 		{refused, "external driver driver_opts template_driver", "only a swarm has that; name a file", ""},
 	}
@@ -167,7 +167,8 @@ func (r *reading) checkBelow(at key, pattern string, value any) {
 	case []any:
 		for _, item := range v {
 			if m, is := item.(map[string]any); is {
-				r.checkBelow(at.item(fmt.Sprint(cmp.Or(m["target"], m["source"], m["subnet"], m["path"], any("")))), pattern+".*", m)
+				name := cmp.Or(m["target"], m["source"], m["subnet"], m["path"], any(""))
+				r.checkBelow(at.item(fmt.Sprint(name)), pattern+".*", m)
 			}
 		}
 	case map[string]any:

@@ -78,7 +78,8 @@ func memoryOf(s types.ServiceConfig) int64 {
 func limitsOf(s types.ServiceConfig) spec.Limits {
 	const usualPeriod = 100_000 // microseconds
 	deploy := orZero(orZero(s.Deploy).Resources.Limits)
-	cpus := cmp.Or(float64(deploy.NanoCPUs), float64(s.CPUS), float64(s.CPUQuota)/float64(cmp.Or(s.CPUPeriod, usualPeriod)))
+	quota := float64(s.CPUQuota) / float64(cmp.Or(s.CPUPeriod, usualPeriod))
+	cpus := cmp.Or(float64(deploy.NanoCPUs), float64(s.CPUS), quota)
 	return spec.Limits{ // -1 means none
 		MemoryBytes: uint64(max(cmp.Or(deploy.MemoryBytes, s.MemLimit), 0)),
 		CPUs:        math.Round(max(cpus, 0)*usualPeriod) / usualPeriod,
