@@ -37,7 +37,7 @@ func OfGuests(ctx context.Context, op api.OperatorClient, s *spec.Spec) Marks {
 	var things []string
 	for _, g := range s.Guests {
 		if things = append(things, g.Kernel, g.Initrd); g.Container != nil {
-			things = append(things, container+g.Container.Image)
+			things = append(append(things, container+g.Container.Image), boundBy(g.Container)...)
 		}
 		for _, d := range g.Disks {
 			if things = append(things, d.Path); d.Image != "" {
@@ -169,6 +169,9 @@ func read(ctx context.Context, op api.OperatorClient, thing string) string {
 		}
 		return opened.Identity()
 	}
+	if path, is := strings.CutPrefix(thing, bound); is {
+		return readBound(ctx, path)
+	}
 	if id, is := strings.CutPrefix(thing, checkpoint); is {
 		c, err := op.GetCheckpoint(ctx, &api.GetCheckpointRequest{Id: id})
 		if err != nil {
@@ -215,9 +218,10 @@ func (m Marks) Compare(ctx context.Context, op api.OperatorClient) (changed, unk
 func (m Marks) Move(from, to string) Marks {
 	moved := Marks{}
 	for thing, mark := range m {
-		if rest, inside := strings.CutPrefix(thing, from+"/"); inside {
+		path := strings.TrimPrefix(thing, bound)
+		if rest, inside := strings.CutPrefix(path+"/", from+"/"); inside {
 			if _, err := os.Stat(filepath.Join(to, rest)); err == nil {
-				thing = filepath.Join(to, rest)
+				thing = strings.TrimSuffix(thing, path) + filepath.Join(to, rest)
 			}
 		}
 		moved[thing] = mark
