@@ -38,6 +38,9 @@ func revisit(c *cobra.Command, path string, number int, place *placeFlags, use f
 	if e.file, err = e.dir.State.Inputs.File(); err != nil {
 		return err
 	}
+	if survey := e.dir.State.Survey; survey != nil {
+		e.file.Fit(*survey)
+	}
 	if e.trial, err = e.dir.Find(number); err != nil {
 		return err
 	}

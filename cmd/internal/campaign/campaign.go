@@ -3,6 +3,7 @@
 //	scenario   the file, its mistakes, and the plans that are drawn from it
 //	engine     the campaign's clusters, and the order of its trials
 //	trial      one trial on a running cluster
+//	suite      what a run of a user's tests has shown
 //	verdict    what a trial has shown, without I/O
 //	search     shrinking, bisection, rare states and crash states, without I/O
 //	origin     the files and images to which results belong
@@ -80,7 +81,7 @@ func (o operator) call(ctx context.Context, do string, f *scenario.File, work fu
 	}
 	m := newMeter(o.Env, o.Progress)
 	err = work(engine.Config{
-		Operator: conn, File: f, Env: o.hostEnv(), Observer: m, Resolve: o.resolve,
+		Operator: conn, File: f, Env: o.hostEnv(), Observer: m, Resolve: o.resolve, Coordinators: target.Addresses,
 		Adapt: func(s *spec.Spec) error { return control.Fit(o.Operator, s) },
 	})
 	m.close()
@@ -165,19 +166,24 @@ func (f *fileFlags) add(c *cobra.Command) {
 	c.Flags().Uint64Var(&f.seed, "seed", 0, "use the seed `N` instead of the file's")
 }
 
-// read reads a campaign's file.
-func (f *fileFlags) read(c *cobra.Command, o operator, path string) (*scenario.File, error) {
+// source reads the text of a file.
+func (f *fileFlags) source(c *cobra.Command, path string) (none scenario.Source, _ error) {
 	if c.Flags().Changed("seed") && f.seed == 0 {
-		return nil, app.Usagef("--seed 0: want at least 1")
+		return none, app.Usagef("--seed 0: want at least 1")
 	}
 	vars := map[string]string{}
 	for _, pair := range f.set {
 		name, value, found := strings.Cut(pair, "=")
 		if vars[strings.TrimSpace(name)] = value; !found {
-			return nil, app.Usagef("--set %q: want NAME=VALUE", pair)
+			return none, app.Usagef("--set %q: want NAME=VALUE", pair)
 		}
 	}
-	src, err := scenario.Read(path, vars)
+	return scenario.Read(path, vars)
+}
+
+// read reads a campaign's file, but not its specification.
+func (f *fileFlags) read(c *cobra.Command, o operator, path string) (*scenario.File, error) {
+	src, err := f.source(c, path)
 	if err != nil {
 		return nil, err
 	}
@@ -185,11 +191,16 @@ func (f *fileFlags) read(c *cobra.Command, o operator, path string) (*scenario.F
 	if err != nil {
 		return nil, err
 	}
+	return f.adopt(o, file), nil
+}
+
+// adopt prints the warnings of a file, and gives it its seed.
+func (f *fileFlags) adopt(o operator, file *scenario.File) *scenario.File {
 	for _, warning := range file.Warnings {
 		o.Env.Notice("warning: %s", text.Shown(warning))
 	}
 	file.Seed = cmp.Or(f.seed, file.Seed)
-	return file, nil
+	return file
 }
 
 // within returns an error if a flag was given a number that is out of range.

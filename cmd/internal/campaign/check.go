@@ -7,8 +7,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/campaign/scenario"
-	"fermata/cmd/internal/verb"
-	"fermata/coordinator/spec"
 )
 
 func newCheckCommand(o operator) *cobra.Command {
@@ -21,20 +19,19 @@ show the steps and the first plans. This needs no coordinator, and none of the
 guests' files. With "checkpoint", the names of the guests are unknown, and are
 not checked.`,
 		Example: "  fermata campaign check lease.yaml --seed 7",
-		Args:    verb.Names("FILE"),
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
-		f, in, err := flags.load(c, o, args[0])
+		in, err := flags.load(c, o, args)
 		if err != nil {
 			return o.listed("read campaign", err)
 		}
 		var guests []string
+		f := in.file
 		if f.HasSpec() {
-			s, err := spec.Stored(f.Name, []byte(in.Spec))
-			if err != nil {
-				return err
-			}
-			guests = scenario.GuestsOf(s)
+			guests = scenario.GuestsOf(in.spec)
+		}
+		if f.Draw.Default {
+			o.Env.Notice("these plans are examples; a run aims its faults by what the load does")
 		}
 		doc := preview{Name: f.Name, Plans: f.Plans(), Trials: f.Plans() * f.Repeat, Steps: stepsOf(f)}
 		for number := 1; number <= min(f.Plans(), maxRows); number++ {
@@ -44,6 +41,7 @@ not checked.`,
 		return o.Print(doc)
 	}
 	flags.add(c)
+	flags.takeTests(c)
 	return o.Reads(c)
 }
 

@@ -4,7 +4,7 @@ const fileHelp = `A campaign runs trials. Each starts from the same checkpoint, 
 injects the faults of a plan, heals, and checks. Its file is YAML:
 
   vars: {DB: db}       # $DB is replaced in all values and in the specification
-  spec: cluster.yaml   # or the specification itself; or "checkpoint: sim@7"
+  spec: cluster.yaml   # or its text, or a Compose file; or "checkpoint: sim@7"
   ready:               # steps, each tried until it passes
     - run: $DB health
   setup:               # steps, done once; then come sync and the checkpoint
@@ -23,7 +23,7 @@ injects the faults of a plan, heals, and checks. Its file is YAML:
   draw:                # more plans, drawn from the seed
     plans: 100
     faults: 1..3
-    from:
+    from:              # a Compose file has a default
       - {kind: partition, guests: any, at: 0s..2s, for: 100ms..1s}
   heal:                # steps, each tried until it passes
     - run: $DB health
@@ -43,6 +43,8 @@ injects the faults of a plan, heals, and checks. Its file is YAML:
 A step does one of these:
   run      a command in the guests "in" (default all), as "user", through ssh
   host     a command on this machine, in the file's directory
+  tests    the same for a test suite, in the load or the checks; a load is
+           repeated until the faults are over, and its assertions are checks
   wait     nothing, for a time
   type, expect, forbid
            type a line at consoles, wait for a line that matches a regular
@@ -65,11 +67,13 @@ and times may be ranges. A fault begins "at" a time after the trial's beginning,
 or after a new line of a console ("on", default all) has matched "when". "when"
 waits while the load runs or "duration" lasts. A fault with neither key precedes
 the load. Faults with "phase: 2" begin when the cluster has healed from the
-others, and so on; the load is then as in "fermata campaign explore".
+others, and so on; the load is then as in "fermata campaign explore". A fault
+with "optional: true" may miss, if another one has an effect.
 
 A target is [any] [not] NAMES. A name is a guest, a probe, "all", or "match",
 the guest that has shown "when". A probe finds the guests in which it passes or,
-on the host, those that it prints.
+on the host, those that it prints. A service stands for its guests. In a network
+fault, "host" is this machine's end of the published ports.
 
 A trial fails if a check fails or a guest crashes. It passes only if the load
 was at work during each fault and did not fail before the first, each fault had
@@ -83,6 +87,13 @@ healing step has run out of time. The state repeats, but the future does not:
 the same plan may have different verdicts.`
 
 const runHelp = `Run the trials of a campaign. "fermata campaign --help" explains the file.
+
+FILE may also be a Compose file. COMMAND is then a test suite, which runs on
+this machine and uses the published ports. Each trial repeats it during the
+faults, and runs it once more when the services are healthy again. During the
+faults, only a failed assertion fails the trial, unless --under-faults says
+otherwise. The faults are partitions, delays, pauses, killed programs and power
+cuts. Without COMMAND, the images must have a harness for Antithesis.
 
 With "spec", the campaign boots a cluster of its own, without automatic
 checkpoints and recovery, and rewinds it for each trial. With "checkpoint" or

@@ -76,48 +76,6 @@ func (o operator) trials(
 	})
 }
 
-// runFlags are the flags of "campaign run" and "campaign check" that decide which trials there are.
-type runFlags struct {
-	fileFlags
-	plans, repeat int
-}
-
-func (r *runFlags) add(c *cobra.Command) {
-	r.fileFlags.add(c)
-	c.Flags().IntVar(&r.plans, "plans", 0, "draw `N` plans instead of the file's number")
-	c.Flags().IntVar(&r.repeat, "repeat", 0, "give each plan `N` trials instead")
-}
-
-// load reads a file and its specification, and finds all mistakes that need no coordinator.
-func (r *runFlags) load(c *cobra.Command, o operator, path string) (f *scenario.File, in results.Inputs, err error) {
-	err = cmp.Or(within(c, "plans", r.plans, 0, scenario.MaxPlans), within(c, "repeat", r.repeat, 1, scenario.MaxRepeat))
-	if err != nil {
-		return nil, in, err
-	}
-	if f, err = r.read(c, o, path); err != nil {
-		return nil, in, err
-	}
-	if f.Repeat = cmp.Or(r.repeat, f.Repeat); c.Flags().Changed("plans") {
-		if f.Draw.Plans = r.plans; r.plans > 0 && !f.Draws() {
-			return nil, in, app.Usagef(`--plans needs a file with "draw"`)
-		}
-	}
-	in = results.Inputs{Source: f.Source, Seed: f.Seed, Drawn: f.Draw.Plans, Repeat: f.Repeat}
-	if err := f.CheckRunnable(); err != nil || !f.HasSpec() {
-		return f, in, err
-	}
-	s, notices, err := f.ReadSpec(o.Env.Getenv)
-	if err != nil {
-		return nil, in, err
-	}
-	for _, notice := range notices {
-		o.Env.Notice("%s", text.Shown(notice))
-	}
-	canonical, err := s.Encode()
-	in.Spec = string(canonical)
-	return f, in, err
-}
-
 // starter has what the commands share that begin or resume a campaign.
 type starter struct {
 	runFlags
@@ -138,14 +96,19 @@ func (s *starter) add(c *cobra.Command, o operator) {
 }
 
 // start lets work run the trials that the campaign of a file lacks, and prints all its results.
-func (s *starter) start(c *cobra.Command, o operator, path string, work func(*engine.Engine) error) (err error) {
+func (s *starter) start(c *cobra.Command, o operator, args []string, work func(*engine.Engine) error) (err error) {
 	ctx, do := c.Context(), "run campaign"
-	f, in, err := s.load(c, o, path)
+	given, err := s.load(c, o, args)
 	if err == nil {
-		err = checkMode(f, in, s.mode)
+		err = checkMode(given, s.mode)
 	}
 	if err != nil {
 		return o.listed("read campaign", err)
+	}
+	f := given.file
+	in, err := given.stored(ctx, o)
+	if err != nil {
+		return verb.Attempt(do, err)
 	}
 	in.Mode, in.Subsets = s.mode, s.subsets
 	if err := s.place.check(c, f); err != nil {
@@ -157,11 +120,14 @@ func (s *starter) start(c *cobra.Command, o operator, path string, work func(*en
 	if _, err := o.Remote.Resolve(o.Env.Getenv); err != nil { // before there is a directory
 		return verb.Attempt(do, err)
 	}
-	dir, err := results.Create(cmp.Or(s.out, scenario.BaseName(path)+".results"))
+	dir, err := results.Create(cmp.Or(s.out, scenario.BaseName(f.Path)+".results"))
 	if err != nil {
 		return verb.Attempt(do, err)
 	}
 	defer func() { err = errors.Join(err, dir.Close()) }()
+	if err := forgetUnqualified(dir); err != nil {
+		return verb.Attempt(do, err)
+	}
 	before, _ := dir.Last()
 	dir.Extend(in, f.FirstDrawn())
 	if other := dir.State.Inputs.Difference(in); other != "" && before > 0 {
@@ -170,6 +136,9 @@ func (s *starter) start(c *cobra.Command, o operator, path string, work func(*en
 	o.Env.OnInterrupt("the faults are cleared, the guests keep running, and the same command resumes")
 	if err := o.trials(ctx, do, dir, f, s.place, func(e *engine.Engine) error {
 		if err := o.begin(ctx, e, in); err != nil {
+			return err
+		}
+		if fit, err := e.Qualify(ctx); !fit || err != nil {
 			return err
 		}
 		return work(e)
@@ -182,20 +151,27 @@ func (s *starter) start(c *cobra.Command, o operator, path string, work func(*en
 	return o.conclude(dir, f, 0)
 }
 
-func checkMode(f *scenario.File, in results.Inputs, mode results.Mode) error {
-	switch mode {
+// forgetUnqualified lets a user mend the tests and try again, if they have not even passed without faults.
+func forgetUnqualified(dir *results.Dir) error {
+	if f, err := dir.State.Inputs.File(); err == nil && f.NeedsSurvey() && dir.State.Survey == nil {
+		return dir.Forget()
+	}
+	return nil
+}
+
+func checkMode(in input, mode results.Mode) error {
+	switch f := in.file; mode {
 	case results.Explore:
 		return f.CheckExplorable()
 	case results.Crashes:
-		return cmp.Or(f.CheckCrashes(), refuseHooks(in.Spec))
+		return cmp.Or(f.CheckCrashes(), refuseHooks(in.spec))
 	}
 	return nil
 }
 
 // refuseHooks finds those that would fail the checkpoint of a crash, at which no guest runs.
-func refuseHooks(written string) error {
-	s, err := spec.Stored("", []byte(written))
-	if err != nil { // the campaign begins from a checkpoint
+func refuseHooks(s *spec.Spec) error {
+	if s == nil { // the campaign begins from a checkpoint
 		return nil
 	}
 	for _, g := range s.Guests {
@@ -219,13 +195,13 @@ func newRunCommand(o operator) *cobra.Command {
 		Use:   "run FILE",
 		Short: "Run the trials of a campaign, or resume them",
 		Long:  runHelp,
-		Example: `  fermata campaign run lease.yaml
+		Example: `  fermata campaign run docker-compose.yml -- pytest tests/
+  fermata campaign run lease.yaml
   fermata campaign run lease.yaml --set DB=new --out new.results
   fermata campaign run register.yaml --plans 500 --branches 4 --fail-fast`,
-		Args: verb.Names("FILE"),
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
-		return s.start(c, o, args[0], func(e *engine.Engine) error {
+		return s.start(c, o, args, func(e *engine.Engine) error {
 			if retry {
 				if err := e.Results.Retry(e.File.Plans()); err != nil {
 					return err
@@ -235,6 +211,7 @@ func newRunCommand(o operator) *cobra.Command {
 		})
 	}
 	s.add(c, o)
+	s.takeTests(c)
 	c.Flags().BoolVar(&failFast, "fail-fast", false, "take up no new plan after a failure")
 	c.Flags().BoolVar(&retry, "retry", false, "run the inconclusive trials again")
 	return o.Follows(c)

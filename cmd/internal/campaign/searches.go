@@ -25,7 +25,7 @@ func newExploreCommand(o operator) *cobra.Command {
 		Args: verb.Names("FILE"),
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
-		return s.start(c, o, args[0], func(e *engine.Engine) error { return e.Explore(c.Context()) })
+		return s.start(c, o, args, func(e *engine.Engine) error { return e.Explore(c.Context()) })
 	}
 	s.add(c, o)
 	return o.Follows(c)
@@ -47,7 +47,7 @@ func newCrashesCommand(o operator) *cobra.Command {
 			within(c, "subsets", s.subsets, 0, maxSubsets)); err != nil {
 			return err
 		}
-		return s.start(c, o, args[0], func(e *engine.Engine) error { return e.Crashes(c.Context(), limits) })
+		return s.start(c, o, args, func(e *engine.Engine) error { return e.Crashes(c.Context(), limits) })
 	}
 	s.add(c, o)
 	c.Flags().IntVar(&limits.States, "states", 200, "end after `N` states in all")

@@ -35,10 +35,11 @@ type Observer interface {
 
 // Config holds what all work of this package needs.
 type Config struct {
-	Operator api.OperatorClient
-	File     *scenario.File
-	Env      []string // for commands on the host, as NAME=VALUE
-	Observer Observer
+	Operator     api.OperatorClient
+	File         *scenario.File
+	Env          []string // for commands on the host, as NAME=VALUE
+	Observer     Observer
+	Coordinators []string // the addresses of Operator
 	// Resolve turns the containers of a specification into guests, and returns the paths of their kernels.
 	Resolve func(context.Context, *spec.Spec) (kernels []string, _ error)
 	// Adapt fits the specification to the installation. It may be nil.
@@ -48,6 +49,7 @@ type Config struct {
 func (c Config) stage(cluster string, guests, networks []string) trial.Stage {
 	return trial.Stage{
 		Operator: c.Operator, File: c.File, Cluster: cluster, Guests: guests, Networks: networks, Env: c.Env,
+		Coordinators: c.Coordinators,
 	}
 }
 
@@ -65,10 +67,12 @@ type Engine struct {
 func (e *Engine) lane() *lane {
 	s := e.Results.State
 	of, _, _ := strings.Cut(s.Checkpoint, "@")
-	return &lane{
+	l := &lane{
 		Stage: e.stage("", s.Guests, s.Networks), own: s.Cluster,
 		rewinds: e.Branches == 0 && (of == s.Cluster || e.Rollback),
 	}
+	l.SideBySide = e.Branches > 1
+	return l
 }
 
 // dirOf returns the directory of a trial's files. What precedes all trials has the number 0.
@@ -154,6 +158,7 @@ func (e *Engine) boot(ctx context.Context) error {
 		return errors.Join(err, remove(ctx, e.Operator, state.Cluster))
 	}
 	stage := e.stage(state.Cluster, scenario.GuestsOf(s), s.OnFabric())
+	stage.SideBySide = e.Branches > 1
 	dir := e.dirOf(0)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -162,7 +167,7 @@ func (e *Engine) boot(ctx context.Context) error {
 		return fault.WithHint(err, fmt.Sprintf("the guests keep running; see fermata cluster console %s %s",
 			state.Cluster, stage.Guests[0]))
 	}
-	if len(e.File.Setup) > 0 {
+	if len(e.File.Setup)+len(e.File.Services) > 0 {
 		if err := trial.Sync(ctx, stage, scenario.WithLogins(s), e.Observer.Doing); err != nil {
 			return err
 		}

@@ -29,6 +29,18 @@ func (f *faultless) known() map[string]outcome.Load {
 	return maps.Clone(f.loads)
 }
 
+// learn takes in a run without faults. The caller holds mu, or is alone.
+func (f *faultless) learn(loads []outcome.Load) {
+	if f.loads == nil {
+		f.loads = map[string]outcome.Load{}
+	}
+	for _, load := range loads {
+		if known, tried := f.loads[load.Name]; !tried || known.Pending {
+			f.loads[load.Name] = load
+		}
+	}
+}
+
 // try runs a trial. If all that its verdict lacks is evidence that the load works at all, it gets that.
 func (e *Engine) try(
 	ctx context.Context, l *lane, way trial.Way, checkpoint string, o trial.Order,
@@ -74,14 +86,7 @@ func (e *Engine) runLoad(ctx context.Context, l *lane, of outcome.Trial) error {
 	if err != nil {
 		return err
 	}
-	if e.faultless.loads == nil {
-		e.faultless.loads = map[string]outcome.Load{}
-	}
-	for _, load := range t.Loads {
-		if known, tried := e.faultless.loads[load.Name]; !tried || known.Pending {
-			e.faultless.loads[load.Name] = load
-		}
-	}
+	e.faultless.learn(t.Loads)
 	if t.Verdict != outcome.Fail {
 		return e.dropFiles(o.Number)
 	}

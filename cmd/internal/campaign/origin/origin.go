@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"fermata/cmd/internal/campaign/scenario"
+	"fermata/cmd/internal/campaign/suite"
 	"fermata/cmd/internal/container/source"
 	"fermata/coordinator/spec"
 	"fermata/protocol/api"
@@ -81,6 +82,9 @@ func OfScripts(ctx context.Context, f *scenario.File) Marks {
 }
 
 func dependencies(f *scenario.File) (files []string) {
+	if f.HasTests() {
+		files = suite.Sources(f.Dir)
+	}
 	for _, pattern := range f.Depends {
 		if !filepath.IsAbs(pattern) {
 			pattern = filepath.Join(globEscaper.Replace(f.Dir), pattern)

@@ -21,6 +21,7 @@ import (
 	"fermata/cmd/internal/campaign/origin"
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
+	"fermata/coordinator/spec"
 	"fermata/internal/atomicfile"
 	"fermata/protocol/fault"
 	"fermata/protocol/typed"
@@ -71,7 +72,7 @@ func (in Inputs) Difference(other Inputs) string {
 	case in.Subsets != other.Subsets:
 		return fmt.Sprint("--subsets ", in.Subsets)
 	case in.Text != other.Text:
-		return "another file"
+		return "another file or command"
 	case !maps.Equal(in.Vars, other.Vars):
 		return "other values for --set"
 	case in.Spec != other.Spec:
@@ -88,7 +89,14 @@ func (in Inputs) Difference(other Inputs) string {
 
 // File returns the campaign.
 func (in Inputs) File() (*scenario.File, error) {
-	f, err := scenario.Parse(in.Source)
+	s := &spec.Spec{}
+	if in.Spec != "" {
+		var err error
+		if s, err = spec.Stored("", []byte(in.Spec)); err != nil {
+			return nil, err
+		}
+	}
+	f, err := scenario.ParseFor(in.Source, s)
 	if err != nil {
 		return nil, err
 	}
@@ -116,6 +124,8 @@ type State struct {
 	Signature outcome.Signature `json:"signature,omitempty"`
 	// Finished says that a search, in a mode other than Planned, has come to its end.
 	Finished bool `json:"finished,omitempty"`
+	// Survey is there once a campaign that needs one has passed without faults.
+	Survey *scenario.Survey `json:"survey,omitempty"`
 	Amendments
 }
 

@@ -13,6 +13,7 @@ import (
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/injection"
+	"fermata/protocol/typed"
 )
 
 // MaxFaults limits the faults of a plan, and the menu from which they are drawn.
@@ -47,10 +48,10 @@ func (f Fault) with(key, value string) Fault {
 	return f
 }
 
-// String returns a line such as "kill guests=leader for=1s". It leaves out the seed.
+// String returns a line such as "kill guests=leader for=1s". It leaves out "seed" and "optional".
 func (f Fault) String() string {
 	words := []string{f.Get("kind")}
-	for _, s := range f.with("kind", "").with("seed", "") {
+	for _, s := range f.with("kind", "").with("seed", "").with("optional", "") {
 		if strings.ContainsAny(s.Value, " \t\n") {
 			s.Value = strconv.Quote(s.Value)
 		}
@@ -67,6 +68,7 @@ type Strike struct {
 	When       *regexp.Regexp // nil: At counts from the beginning of the trial
 	On         Target         // whose consoles When looks at
 	Phase      int            // 0: the plan has none, or this is the first
+	Optional   bool           // a trial can pass without its effect, if another fault has had one
 
 	Command Command // of the kind CommandKind
 }
@@ -114,6 +116,8 @@ func (s *Strike) set(key, value string) (err error) {
 	case "to":
 		s.To = new(Target)
 		*s.To, err = ParseTarget(value)
+	case "optional":
+		s.Optional, err = typed.Bool(value)
 	case "phase":
 		s.Phase, err = parseNumber(value, 1, MaxFaults)
 	default:
@@ -145,11 +149,11 @@ func (p *parser) faults(of entry) (all []Listed) {
 }
 
 func (p *parser) fault(of entry) Listed {
-	known := append([]string{"kind", "at", "when", "on", "phase"}, commandKeys...)
+	known := append([]string{"kind", "at", "when", "on", "phase", "optional"}, commandKeys...)
 	for _, k := range injection.Keys() {
 		known = append(known, k.Name)
 	}
-	before, entries := p.Count, p.entries(of)
+	before, entries, earlier := p.Count, p.entries(of), len(p.targets)
 	waits := slices.ContainsFunc(entries, func(e entry) bool { return e.Key == "when" })
 	f := Listed{Line: of.Line, Fault: Fault{{Key: "kind"}}}
 	for _, e := range entries {
@@ -164,6 +168,9 @@ func (p *parser) fault(of entry) Listed {
 	}
 	if f.Get("kind") == "" && f.Get("run")+f.Get("host") != "" {
 		f.Fault = f.with("kind", CommandKind)
+	}
+	for i, u := range p.targets[earlier:] {
+		p.targets[earlier+i].host = u.key != "on" && injection.PlaceOf(&api.Fault{Kind: f.Get("kind")}) == injection.Wire
 	}
 	switch {
 	case p.Count > before:

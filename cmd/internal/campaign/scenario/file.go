@@ -19,7 +19,9 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"fermata/cmd/internal/checkpointid"
+	"fermata/cmd/internal/publish"
 	"fermata/protocol/fault"
+	"fermata/protocol/injection"
 	"fermata/protocol/text"
 	"fermata/protocol/typed"
 )
@@ -87,23 +89,31 @@ type File struct {
 	Seed            uint64
 	Repeat, Confirm int // trials of each plan, and further ones if it has failed
 
+	// Only ParseFor knows these.
+	Services []string // the guests of a Compose file
+	Ports    []publish.Port
+
 	Warnings []string // about what is valid, but probably not meant
 
-	listed  []listedPlan
-	spec    specSource
-	vars    map[string]string
-	targets []use
+	ownReady bool
+	listed   []listedPlan
+	spec     specSource
+	vars     map[string]string
+	targets  []use
 }
 
 // parser reads a File.
 type parser struct {
 	reader
-	targets []use
+	services services
+	targets  []use
 }
 
 // Parse checks all that does not depend on the guests. Mistakes come as *yamlwalk.Problems.
-func Parse(src Source) (*File, error) {
-	p := &parser{reader: reader{file: src.Path, source: newSourceText(src.Text)}}
+func Parse(src Source) (*File, error) { return parse(src, nil) }
+
+func parse(src Source, known services) (*File, error) {
+	p := &parser{reader: reader{file: src.Path, source: newSourceText(src.Text)}, services: known}
 	root := p.Parse([]byte(src.Text))
 	if !root.Given() && p.Count == 0 {
 		p.problem(1, "the file is empty")
@@ -125,7 +135,7 @@ func Parse(src Source) (*File, error) {
 		Setup:      p.steps(top["setup"], "wait forbid", bootTimeout),
 		Probes:     p.probes(top["probes"]),
 		Heal:       p.steps(top["heal"], "wait forbid overdue", stepTimeout),
-		Checks:     p.steps(top["checks"], "forbid overdue", stepTimeout),
+		Checks:     p.steps(top["checks"], "forbid overdue tests", stepTimeout),
 		listed:     p.plans(top["plans"]),
 		Draw:       p.draw(top["draw"]),
 		Seed:       p.seed(top["seed"], 1),
@@ -139,7 +149,10 @@ func Parse(src Source) (*File, error) {
 	if f.EndsWithLoad = p.text(top["duration"]) == "load"; !f.EndsWithLoad {
 		f.Duration = p.duration(top["duration"], 0)
 	}
-	f.Load = p.steps(top["load"], "wait forbid at check overdue", max(stepTimeout, f.Duration))
+	f.Load = p.steps(top["load"], "wait forbid at check overdue tests", max(stepTimeout, f.Duration))
+	if f.ownReady = len(f.Ready) > 0; !top["control"].Given() {
+		f.Control = f.NeedsSurvey()
+	}
 	f.Explore = p.explore(top["explore"], f.Probes)
 	if e := top["may-end"]; e.Given() {
 		f.MayEnd = new(p.target(e, p.names(e), false, false))
@@ -212,6 +225,7 @@ func (p *parser) probes(of entry) map[string]Step {
 // target reads s, the text of e, and notes it for CheckGuests.
 func (p *parser) target(e entry, s string, probes, match bool) Target {
 	t := parsed(&p.reader, e, s, Target{}, ParseTarget)
+	t.Names = p.services.expand(t.Names)
 	p.targets = append(p.targets, use{Target: t, key: e.Key, line: e.Line, probes: probes, match: match})
 	return t
 }
@@ -234,7 +248,7 @@ func (p *parser) contradictions(f *File, top map[string]entry) {
 	if slices.ContainsFunc(f.Faults(), func(l Listed) bool { return l.Get("phase") != "" }) {
 		f.checkCarried(&p.reader)
 	}
-	checks := slices.DeleteFunc(slices.Clone(f.Load), func(s Step) bool { return !s.Check })
+	checks := slices.DeleteFunc(slices.Clone(f.Load), func(s Step) bool { return !s.Check && !s.Asserts })
 	if checks = append(checks, f.Checks...); len(checks) == 0 {
 		p.problem(1, `a campaign needs "checks", or no trial could fail`)
 	}
@@ -253,6 +267,9 @@ func (f *File) CheckRunnable() error {
 		r.problem(1, `a campaign needs "spec" or "checkpoint"`)
 	case f.HasSpec() && len(f.Ready) == 0:
 		r.problem(f.spec.line, `"spec" needs "ready", the steps that pass when the guests have booted`)
+	}
+	if f.Draw.Default && len(f.Services) == 0 {
+		r.problem(f.Draw.line, `draw needs "from", a list of faults, unless "spec" is a Compose file`)
 	}
 	if len(f.listed)+f.Draw.Plans == 0 {
 		r.problem(1, `a campaign needs "plans" or "draw"`)
@@ -279,6 +296,7 @@ func (f *File) checkGuests(r *reader, guests []string) {
 			switch _, probe := f.Probes[name]; {
 			case probe && !u.probes:
 				return nil, errors.New(`a probe cannot use a probe, and neither can "may-end"`)
+			case name == injection.Host && !probe && u.host:
 			case name == Match && !u.match:
 				return nil, errors.New(`only "guests" and "to" of a fault with "when" can be match`)
 			case !probe && name != Match:

@@ -72,6 +72,8 @@ type Draw struct {
 	Plans       int
 	least, most int // faults in a plan
 	from        []Listed
+	Default     bool // the file has no menu, and File.Fit makes one
+	line        int
 }
 
 // Plans returns the number of plans.
@@ -127,7 +129,9 @@ func (d drawing) faults(of Draw) (faults []Fault) {
 	want := of.least + d.IntN(of.most-of.least+1)
 	for tries := 0; len(faults) < want && tries < want*redraws; tries++ {
 		next := d.fix(of.from[d.IntN(len(of.from))].Fault)
-		if !slices.ContainsFunc(faults, func(other Fault) bool { return d.collide(next, other) }) {
+		if !slices.ContainsFunc(faults, func(other Fault) bool {
+			return d.collide(next, other) || of.Default && hides(next, other)
+		}) {
 			faults = append(faults, next)
 		}
 	}
@@ -247,8 +251,13 @@ func (p *parser) draw(of entry) (d Draw) {
 		return d
 	}
 	before, f := p.Count, p.fields(of, "plans faults from")
-	d = Draw{Plans: p.number(f["plans"], 100, 0, MaxPlans), from: p.faults(f["from"])}
-	ends := parsed(&p.reader, f["faults"], p.text(f["faults"]), [2]int{1, 1}, func(s string) (ends [2]int, err error) {
+	d = Draw{Plans: 100, least: 1, most: 1, from: p.faults(f["from"]), Default: !f["from"].Given(), line: of.Line}
+	if d.Default {
+		d.Plans, d.least, d.most = defaultPlans, 2, 3
+	}
+	d.Plans = p.number(f["plans"], d.Plans, 0, MaxPlans)
+	usual := [2]int{d.least, d.most}
+	ends := parsed(&p.reader, f["faults"], p.text(f["faults"]), usual, func(s string) (ends [2]int, err error) {
 		least, most, ranged := strings.Cut(s, "..")
 		if !ranged {
 			most = least
@@ -258,7 +267,7 @@ func (p *parser) draw(of entry) (d Draw) {
 		}
 		return ends, err
 	})
-	if d.least, d.most = ends[0], ends[1]; len(d.from) == 0 && p.Count == before {
+	if d.least, d.most = ends[0], ends[1]; len(d.from) == 0 && !d.Default && p.Count == before {
 		p.problem(of.Line, `draw needs "from", a list of faults`)
 	}
 	return d

@@ -74,12 +74,7 @@ func (f *File) ReadSpec(getenv func(string) string) (s *spec.Spec, notices []str
 	r := reader{file: f.Path}
 	name, dir, data := f.Path, f.Dir, []byte(f.spec.text)
 	if f.spec.path != "" {
-		if name, err = typed.Expand(f.Dir, f.spec.path, getenv); err == nil {
-			if !filepath.IsAbs(name) {
-				name = typed.Join(f.Dir, name)
-			}
-			data, err = readFile(name)
-		}
+		name, data, err = f.SpecFile(getenv)
 		if err != nil {
 			r.problem(f.spec.line, "spec: %v", err)
 			return nil, nil, r.err()
@@ -102,6 +97,33 @@ func (f *File) ReadSpec(getenv func(string) string) (s *spec.Spec, notices []str
 	}
 	f.checkSpec(&r, s)
 	return s, notices, r.err()
+}
+
+// SpecFile returns the path and the text of the file that "spec" names, if it names one.
+func (f *File) SpecFile(getenv func(string) string) (path string, text []byte, err error) {
+	if path, err = typed.Expand(f.Dir, f.spec.path, getenv); err != nil || f.spec.path == "" {
+		return "", nil, err
+	}
+	if !filepath.IsAbs(path) {
+		path = typed.Join(f.Dir, path)
+	}
+	text, err = readFile(path)
+	return path, text, err
+}
+
+// CheckSpec checks the file against a specification that ReadSpec has not read.
+func (f *File) CheckSpec(s *spec.Spec) error {
+	r := reader{file: f.Path}
+	f.checkSpec(&r, s)
+	return r.err()
+}
+
+// Variables returns those of "vars", as NAME=VALUE.
+func (f *File) Variables() (all []string) {
+	for name, value := range f.vars {
+		all = append(all, name+"="+value)
+	}
+	return all
 }
 
 // GuestsOf returns the sorted names of the guests of a specification.

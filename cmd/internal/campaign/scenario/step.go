@@ -36,6 +36,12 @@ type Step struct {
 	Timeout      time.Duration
 	Check        bool // in the load: it is also a check
 	OverdueFails bool // as a check, it fails if it runs out of time
+	Hopeless     int  // the exit status after which it is not tried again; 0: none
+
+	Tests    bool // Host runs a suite of tests
+	Asserts  bool // in the load: a failed assertion of those fails the trial
+	Expected int  // how many of them run without faults; 0: unknown
+	untimed  bool // they have no timeout of the user's
 }
 
 // InGuests reports whether the step is done once for each guest.
@@ -78,6 +84,12 @@ func (p *parser) step(of entry, moreKeys string, timeout time.Duration, probes b
 		Check: p.boolean(f["check"]),
 		In:    p.target(f["in"], p.names(f["in"]), probes, false),
 	}
+	if tests := p.text(f["tests"]); tests != "" {
+		s.Host, s.Tests, s.Asserts = tests, true, strings.Contains(moreKeys, "check") && !f["check"].Given()
+		if s.untimed = !f["timeout"].Given(); s.untimed {
+			s.Timeout = testsTimeout
+		}
+	}
 	overdue := p.text(f["overdue"])
 	if s.OverdueFails = overdue == "fail"; !s.OverdueFails && overdue != "" && overdue != "inconclusive" {
 		p.problem(f["overdue"].Line, "overdue: want fail or inconclusive")
@@ -101,6 +113,8 @@ func (s Step) problem(f map[string]entry) string {
 	switch {
 	case actions == 0:
 		return `does nothing; give it "run", "host" or "expect"`
+	case s.Tests && (actions > 1 || f["host"].Given() || f["in"].Given()):
+		return `with "tests" runs them on the host, and does nothing else`
 	case actions > 1:
 		return `can do only one of these: "run", "host", "wait", or use consoles`
 	case !s.InGuests() && f["in"].Given():
@@ -132,9 +146,16 @@ func (s Step) observes() bool { return s.Wait == 0 && (s.Type == "" || s.Expect 
 
 // String says what the step does, as it was understood.
 func (s Step) String() string {
+	if s.Line == 0 { // it is not the user's
+		return s.Name
+	}
 	var words []string
+	host := "host"
+	if s.Tests {
+		host = "tests"
+	}
 	for _, pair := range [][2]string{
-		{"run", s.Run}, {"host", s.Host}, {"type", s.Type}, {"expect", patternOf(s.Expect)},
+		{"run", s.Run}, {host, s.Host}, {"type", s.Type}, {"expect", patternOf(s.Expect)},
 		{"forbid", patternOf(s.Forbid)}, {"user", s.User},
 	} {
 		if pair[1] != "" {
@@ -149,7 +170,7 @@ func (s Step) String() string {
 	add(s.Wait > 0, "wait="+s.Wait.String())
 	add(s.InGuests(), "in="+s.In.String())
 	add(s.At > 0, "at="+s.At.String())
-	add(s.Wait == 0, "timeout="+s.Timeout.String())
+	add(s.Wait == 0 && !s.untimed, "timeout="+s.Timeout.String())
 	add(s.Check, "check=true")
 	add(s.OverdueFails, "overdue=fail")
 	return strings.Join(words, " ")

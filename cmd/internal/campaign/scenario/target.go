@@ -127,4 +127,5 @@ type use struct {
 	key           string
 	line          int
 	probes, match bool
+	host          bool // it is an end of a network fault
 }

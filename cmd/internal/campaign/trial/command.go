@@ -56,7 +56,7 @@ func (t *tail) String() string {
 // exited returns the result of a command that has ended by itself.
 func exited(status int, output *tail) result {
 	r := result{verdict: outcome.Fail, ran: true, reason: fmt.Sprint("exit status ", status), output: output.String()}
-	switch {
+	switch r.status = status; {
 	case status == 0:
 		r.verdict, r.reason = outcome.Pass, ""
 	case status >= cannotTell && status <= notFound:
@@ -132,13 +132,20 @@ func (v *visit) shell(ctx context.Context, script string) *exec.Cmd {
 func (v *visit) runOnHost(ctx context.Context, s scenario.Step, stdout io.Writer) result {
 	output := &tail{limit: tailBytes}
 	cmd := v.shell(ctx, v.script(s.Host))
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = output, output, drainTime
+	cmd.Stdout, cmd.Stderr = output, output
 	if stdout != nil {
 		cmd.Stdout = stdout
 	}
+	return v.runProcess(ctx, s, cmd, output)
+}
+
+// runProcess runs a command of shell that writes to output.
+func (v *visit) runProcess(ctx context.Context, s scenario.Step, cmd *exec.Cmd, output *tail) result {
+	cmd.WaitDelay = drainTime
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	err := cmd.Run()
-	if cmd.Process != nil {
+	err := v.host.start(cmd)
+	if err == nil {
+		err = cmd.Wait()
 		_ = cmd.Cancel() // mostly, the group is empty
 	}
 	switch state := cmd.ProcessState; {

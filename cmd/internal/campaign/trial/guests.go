@@ -78,28 +78,38 @@ func (c *course) accountForGuests(ctx context.Context) {
 	if c.File.MayEnd != nil {
 		mayEnd = c.File.MayEnd.Candidates(c.Guests)
 	}
-	announced := c.announcedCrashes(ctx)
+	failed, broken := c.announcements(ctx)
 	for _, guest := range c.Guests {
-		if why, is := announced[guest]; is && !crashed(now[guest]) && !slices.Contains(mayEnd, guest) {
-			c.noteCrash(guest, why)
-		} else {
-			c.accountFor(guest, c.before[guest], now[guest], slices.Contains(mayEnd, guest))
+		switch planned := slices.Contains(mayEnd, guest); {
+		case failed[guest] != "" && !planned:
+			c.noteCrash(guest, failed[guest])
+		case broken[guest] != "" && (!planned || c.hasFailed()):
+			c.lose(fmt.Sprintf("Fermata could not set up the container %s: %s", guest, broken[guest]))
+		default:
+			c.accountFor(guest, c.before[guest], now[guest], planned)
 		}
 	}
 }
 
-// announcedCrashes returns the reasons of containers whose programs have failed, by guest. Such a guest panics only
-// when its disks are synced, and a fault may stall that, or boot the guest first.
-func (c *course) announcedCrashes(ctx context.Context) map[string]string {
-	reasons, follows := map[string]string{}, map[string]bool{}
-	_ = c.eachLine(ctx, func(guest, line string) { // the state of a guest tells if its node does not answer
-		if reason, is := strings.CutPrefix(line, plan.Prefix); line == plan.Crashes {
-			reasons[guest], follows[guest] = "its program has failed", true
-		} else if is && follows[guest] {
-			reasons[guest], follows[guest] = oneLine(reason), false
+// announcements returns why the programs of containers have failed, and why their inits have, by guest. A guest's state
+// cannot tell: it may stay up, or a fault may stall its panic, or boot it first.
+func (c *course) announcements(ctx context.Context) (failed, broken map[string]string) {
+	failed, broken = map[string]string{}, map[string]string{}
+	awaited := map[string]map[string]string{} // where the next line of each guest's init belongs
+	err := c.eachLine(ctx, func(guest, line string) {
+		switch reason, is := strings.CutPrefix(line, plan.Prefix); {
+		case line == plan.Crashes || line == plan.Fails:
+			failed[guest], awaited[guest] = "its program has failed", failed
+		case line == plan.Broken:
+			broken[guest], awaited[guest] = "see its console", broken
+		case is && awaited[guest] != nil:
+			awaited[guest][guest], awaited[guest] = oneLine(reason), nil
 		}
 	})
-	return reasons
+	if err != nil && len(c.File.Services) > 0 {
+		c.doubt(oneLine(err.Error()))
+	}
+	return failed, broken
 }
 
 func (c *course) noteCrash(guest, why string) {

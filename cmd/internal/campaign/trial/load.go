@@ -26,6 +26,10 @@ func (v *visit) loadStep(ctx context.Context, begun time.Time, s scenario.Step) 
 	if s.OnlyForbids() || wait.For(ctx, time.Until(begun.Add(s.At))) != nil {
 		return
 	}
+	if s.Tests {
+		v.loadWithTests(ctx, begun, s)
+		return
+	}
 	for _, r := range v.do(ctx, s, v.attempt) {
 		endless := s.Type != "" && s.Expect == nil && r.passed()
 		v.recordLoad(s, r, verdict.Load{Pending: r.halted || r.booted, Endless: endless})
@@ -69,7 +73,7 @@ func LoadAlone(longest time.Duration) Way {
 func (v *visit) recordLoad(s scenario.Step, r result, l verdict.Load) {
 	v.record(outcome.LoadEvent, s, r)
 	l.Name, l.Guest, l.From, l.Ran = s.Name, r.guest, v.since(r.begun), r.ran
-	l.To, l.Judged = l.From+r.took, l.Judged || s.Check && r.verdict == outcome.Fail
+	l.To, l.Judged = l.From+r.took, s.Check && r.verdict == outcome.Fail
 	// A command may be meant to run until its time is up. A console that has not answered has not.
 	if !r.passed() && !r.halted && (!r.late || s.Expect != nil) {
 		l.Failure = verdict.WithLastLine(r.reason, r.output)

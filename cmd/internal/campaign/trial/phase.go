@@ -96,17 +96,22 @@ func (v *visit) disturb(ctx context.Context, begun time.Time, strikes []*strike,
 		}
 	}
 	slices.SortStableFunc(timed, func(a, b *strike) int { return cmp.Compare(a.At, b.At) })
-	inject := func(s *strike) {
-		v.inject(striking, s, begun, "")
-		faults.Go(func() { v.follow(striking, s) })
+	v.striking.Add(int64(len(timed)))
+	inject := func(s *strike, from time.Time) {
+		v.inject(striking, s, from, "")
+		faults.Go(func() {
+			v.follow(striking, s)
+			v.striking.Add(-1)
+		})
 	}
 	for ; len(timed) > 0 && timed[0].At == 0; timed = timed[1:] {
-		inject(timed[0])
+		inject(timed[0], begun)
 	}
 	for _, queue := range v.queues(timed) {
 		faults.Go(func() {
+			from := v.awaitTests(window, begun)
 			for _, s := range queue {
-				inject(s)
+				inject(s, from)
 			}
 		})
 	}
@@ -158,11 +163,19 @@ func (v *visit) heal(ctx context.Context) bool {
 
 func (v *visit) check(ctx context.Context, checks []scenario.Step) {
 	for i := 0; i < len(checks) && ctx.Err() == nil; i++ {
+		if checks[i].Tests {
+			v.checkWithTests(ctx, checks[i])
+			continue
+		}
 		for _, r := range v.do(ctx, checks[i], v.attempt) {
-			if v.unready && r.verdict == outcome.Fail && (checks[i].Forbid == nil || r.late) { // it may be too early
-				r.verdict, r.reason = outcome.Inconclusive, r.reason+", but the cluster had not healed"
-			}
-			v.record(outcome.CheckEvent, checks[i], r)
+			v.recordCheck(checks[i], r)
 		}
 	}
+}
+
+func (v *visit) recordCheck(s scenario.Step, r result) {
+	if v.unready && r.verdict == outcome.Fail && (s.Forbid == nil || r.late) { // it may just be too early
+		r.verdict, r.reason = outcome.Inconclusive, r.reason+", but the cluster had not healed"
+	}
+	v.record(outcome.CheckEvent, s, r)
 }

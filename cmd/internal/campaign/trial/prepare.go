@@ -23,6 +23,9 @@ const maxStandIns = 8
 func Prepare(ctx context.Context, s Stage, dir string, tell func(string)) error {
 	v := newVisit(ctx, s, 0, s.File.Seed, dir)
 	defer v.close()
+	if err := v.openHost(ctx); err != nil {
+		return err
+	}
 	phase := func(name string, steps []scenario.Step, how way) error {
 		for _, step := range steps {
 			tell(name + ": " + step.Name)
@@ -71,7 +74,13 @@ func unprepared(f *scenario.File, phase string, s scenario.Step, r result) error
 	if r.late || phase == "ready" && (s.Forbid == nil || r.verdict != outcome.Fail) {
 		class = fault.Deadline
 	}
-	return fault.New(class, "%s:%d: %s", f.Path, s.Line, text.Shown(verdict.WithLastLine(reason, r.output)))
+	place := f.Path
+	if s.Line > 0 {
+		place += ":" + decimal(s.Line)
+	} else if r.status == s.Hopeless {
+		class = fault.Aborted
+	}
+	return fault.New(class, "%s: %s", place, text.Shown(verdict.WithLastLine(reason, r.output)))
 }
 
 // Rehearse asks the coordinator whether it could inject the faults of the file, and changes nothing. Its refusals come
@@ -108,6 +117,9 @@ func (s Stage) rehearse(ctx context.Context, f scenario.Fault) error {
 		strike.Fault.Seed = uint64(i + 1)
 		var asked []string
 		aimed, aimErr := s.aim(strike, func(name string) ([]string, error) {
+			if s.isHost(name) {
+				return []string{name}, nil
+			}
 			if !slices.Contains(asked, name) {
 				asked = append(asked, name)
 			}

@@ -10,6 +10,7 @@ import (
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
 	"fermata/cmd/internal/campaign/verdict"
+	"fermata/protocol/injection"
 	"fermata/protocol/wait"
 )
 
@@ -20,11 +21,20 @@ const maxNamesBytes = 1 << 20
 func (v *visit) lookup(ctx context.Context, match string) scenario.Lookup {
 	known := map[string][]string{scenario.Match: {match}}
 	return func(name string) (guests []string, err error) {
+		if v.isHost(name) {
+			return []string{name}, nil
+		}
 		if known[name] == nil {
 			known[name], err = v.probe(ctx, name)
 		}
 		return known[name], err
 	}
+}
+
+// isHost reports whether a name in a target stands for this machine.
+func (s Stage) isHost(name string) bool {
+	_, probe := s.File.Probes[name]
+	return name == injection.Host && !probe && !slices.Contains(s.Guests, name)
 }
 
 // probe asks until there is an answer, because a cluster may have no leader for a while.

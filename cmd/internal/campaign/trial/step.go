@@ -25,6 +25,7 @@ type result struct {
 	halted         bool // the trial has ended it
 	booted         bool // a fault has taken the memory of its guest
 	unreached      bool // no login has succeeded
+	status         int  // of a command that has exited
 	reason, output string
 	begun          time.Time
 	took           time.Duration
@@ -75,6 +76,9 @@ func (v *visit) insist(ctx context.Context, s scenario.Step, guest string) (r re
 		if next := v.attempt(once, s, guest); next.passed() || r.verdict == "" || ctx.Err() == nil && !expired(ctx) {
 			r = next
 		}
+		if s.Hopeless != 0 && r.status == s.Hopeless {
+			return true, nil
+		}
 		return r.passed() || r.verdict == outcome.Fail && s.Forbid != nil && s.Type == "", nil // that line will stay
 	})
 	return r
@@ -111,7 +115,7 @@ func (v *visit) do(ctx context.Context, s scenario.Step, how way) []result {
 // record puts the result of a step into the timeline. It also keeps that of a check.
 func (v *visit) record(kind outcome.EventKind, s scenario.Step, r result) {
 	e := outcome.Event{Kind: kind, DurationUS: max(micros(r.took), 1), Guest: r.guest, Text: s.Name}
-	if kind == outcome.LoadEvent && r.late && !s.Check && s.Expect == nil {
+	if kind == outcome.LoadEvent && r.late && !s.Check && !s.Tests && s.Expect == nil {
 		e.Text += ": it has run for its " + s.Timeout.String()
 	} else if !r.passed() {
 		e.Text += ": " + r.reason

@@ -43,9 +43,9 @@ func newStrike(f scenario.Fault) *strike {
 	s := &strike{report: outcome.Fault{Kind: f.Get("kind"), Text: f.String(), Settings: f}}
 	var err error
 	s.Strike, err = f.Strike()
-	s.facts = verdict.Fault{Text: s.report.Text, Boots: s.boots()}
+	s.facts = verdict.Fault{Text: s.report.Text, Boots: s.boots(), Optional: s.Optional}
 	s.facts.After = time.Duration(s.Fault.GetAfterMs()) * time.Millisecond
-	s.facts.Lingers = s.Lasts() == 0 || s.boots()
+	s.facts.Lingers = s.Lasts() == 0 || s.boots() || s.Fault.GetKind() == injection.KillProcess
 	s.fail(err)
 	return s
 }
@@ -172,6 +172,7 @@ func (v *visit) struck(s *strike) {
 	kind := s.Fault.GetKind()
 	if s.boots() {
 		v.logOut(s.report.Guests)
+		v.host.disconnect(s.report.Guests)
 	}
 	if s.then != nil {
 		defer s.then()
@@ -251,6 +252,7 @@ func (v *visit) count(s *strike, all []*api.Injection) {
 			return !slices.ContainsFunc(links, func(l *api.Link) bool { return l.GetFrom() == guest || l.GetTo() == guest })
 		})
 	}
+	s.facts.Targets = slices.DeleteFunc(slices.Clone(s.facts.Targets), v.isHost)
 	for _, guest := range r.Guests {
 		if err := s.unwatched[guest]; err != nil && r.LostWrites == 0 && s.Fault.GetAfterMs() == 0 {
 			s.fail(fmt.Errorf("the writes of %s before it were not watched: %w", guest, err))

@@ -81,6 +81,9 @@ func conduct(ctx context.Context, s Stage, o Order, body func(*course) error) (t
 	}()
 	c := &course{visit: newVisit(ctx, s, o.Number, o.Plan.Seed, dir), order: o, arrived: arrived}
 	defer c.close()
+	if err := c.openHost(ctx); err != nil {
+		return t, err
+	}
 	var captures []*capture
 	if o.Keep {
 		captures = c.capture()

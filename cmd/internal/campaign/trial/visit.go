@@ -3,6 +3,7 @@ package trial
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fermata/cmd/internal/campaign/outcome"
@@ -22,6 +23,9 @@ type Stage struct {
 	Guests   []string // sorted
 	Networks []string // on the fabric
 	Env      []string // for commands on the host, as NAME=VALUE
+
+	SideBySide   bool     // other trials run meanwhile, so commands on the host need ports of their own
+	Coordinators []string // the addresses that those commands must still reach
 }
 
 // visit holds the connections to one incarnation of a cluster, and notes what happens there.
@@ -30,23 +34,27 @@ type visit struct {
 	seed uint64
 	vars map[string]string // that every command gets
 	dir  string            // for the files of commands on the host
+	host host
+
+	striking atomic.Int64 // timed faults that are not over yet
 
 	life  context.Context // of all connections
 	leave context.CancelFunc
 	ended sync.WaitGroup // of the goroutines that end with life
 
 	mu       sync.Mutex
-	logins   map[account]*login   // guarded by mu
-	consoles map[string]*console  // guarded by mu
-	watches  []*watch             // guarded by mu
-	stopped  map[string]time.Time // until when a fault keeps a guest from running; guarded by mu
-	begun    time.Time            // guarded by mu
-	timeline []outcome.Event      // guarded by mu
-	facts    verdict.Facts        // without the faults; guarded by mu
-	typed    map[string]typing    // the carried loads that are at work at consoles; guarded by mu
-	boots    map[string]boot      // guarded by mu
+	logins   map[account]*login        // guarded by mu
+	consoles map[string]*console       // guarded by mu
+	watches  []*watch                  // guarded by mu
+	stopped  map[string]time.Time      // until when a fault keeps a guest from running; guarded by mu
+	begun    time.Time                 // guarded by mu
+	timeline []outcome.Event           // guarded by mu
+	facts    verdict.Facts             // without the faults; guarded by mu
+	typed    map[string]typing         // the carried loads that are at work at consoles; guarded by mu
+	boots    map[string]boot           // guarded by mu
+	tests    map[string]scenario.Tests // the last run of each command; guarded by mu
 
-	unready bool // a healing step has run out of time; only the goroutine that heals and checks uses it
+	unready bool // a healing step has run out of time; it is set while no step runs on the host
 }
 
 // newVisit connects to nothing yet. The connections do not end with ctx, so that commands can be ended in good order.
@@ -57,7 +65,7 @@ func newVisit(ctx context.Context, s Stage, trial int, seed uint64, dir string) 
 			"FERMATA_CLUSTER": s.Cluster, "FERMATA_TRIAL": decimal(trial), "FERMATA_SEED": decimal(seed),
 		},
 		logins: map[account]*login{}, consoles: map[string]*console{}, stopped: map[string]time.Time{},
-		typed: map[string]typing{}, boots: map[string]boot{},
+		typed: map[string]typing{}, boots: map[string]boot{}, tests: map[string]scenario.Tests{},
 	}
 	v.life, v.leave = context.WithCancel(context.WithoutCancel(ctx))
 	return v
@@ -67,6 +75,7 @@ func newVisit(ctx context.Context, s Stage, trial int, seed uint64, dir string) 
 func (v *visit) close() {
 	v.leave()
 	v.ended.Wait()
+	v.host.close()
 }
 
 func micros(d time.Duration) uint64 { return uint64(max(d, 0).Microseconds()) }

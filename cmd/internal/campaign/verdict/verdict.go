@@ -56,6 +56,7 @@ type Fault struct {
 	Triggered bool // a console has just shown its pattern, so somebody was at work
 	Lingers   bool // a load that comes after its end still meets its effect
 	Boots     bool // its targets lose their memory, and what is typed while they boot
+	Optional  bool // it may miss, if another fault does not
 
 	Targets   []string
 	Hits      uint64
@@ -164,7 +165,7 @@ func (f Fault) Flaw() string {
 
 func (f Facts) missedFault() string {
 	for _, fault := range f.Faults {
-		if flaw := fault.Flaw(); flaw != "" {
+		if flaw := fault.Flaw(); flaw != "" && !f.excuses(fault) {
 			return Describe("fault", fault.Text, "", flaw)
 		}
 	}
@@ -209,14 +210,24 @@ func (f Facts) explains(l Load) bool {
 // idleFault finds a fault that has struck while no load was at work.
 func (f Facts) idleFault() string {
 	for _, fault := range f.Faults {
-		strikes := fault.From + fault.After
-		meets := func(l Load) bool { return f.lastsUntil(l, strikes) && (l.From <= fault.To || fault.Lingers) }
-		if f.HasLoad && !fault.Triggered && !slices.ContainsFunc(f.Loads, meets) {
+		if f.isIdle(fault) && !f.excuses(fault) {
 			return Describe("fault", fault.Text, "",
 				`no load was at work meanwhile; aim it with "when", or add "wait" to a load that goes on in the background`)
 		}
 	}
 	return ""
+}
+
+func (f Facts) isIdle(fault Fault) bool {
+	strikes := fault.From + fault.After
+	meets := func(l Load) bool { return f.lastsUntil(l, strikes) && (l.From <= fault.To || fault.Lingers) }
+	return f.HasLoad && !fault.Triggered && !slices.ContainsFunc(f.Loads, meets)
+}
+
+// excuses reports whether a fault may miss. One that Fermata could not inject has not just missed.
+func (f Facts) excuses(fault Fault) bool {
+	return fault.Optional && fault.Problem == "" && len(fault.Failures)+len(fault.Unknown) == 0 &&
+		slices.ContainsFunc(f.Faults, func(other Fault) bool { return other.Flaw() == "" && !f.isIdle(other) })
 }
 
 // lastsUntil reports whether a load has not ended before a time. An endless one ends when its guest boots.

@@ -48,6 +48,8 @@ func TestOf(t *testing.T) {
 	boots := func(f facts) { f.Faults[0].Boots, f.Faults[0].Lingers = true, true }
 	again := func(f facts) { f.Faults = append(f.Faults, verdict.Fault{Text: "later", From: 40, To: 45, Hits: 1}) }
 	absent := func(f facts) { f.Loads[0].Ran, f.Loads[0].To, f.Loads[0].Failure = false, 11, "not found" }
+	optional := func(f facts) { f.Faults[0].Optional = true }
+	misses := func(f facts) { f.Faults[0].Hits = 0 }
 	type change = func(facts)
 	for name, tc := range map[string]struct {
 		changes []change
@@ -108,6 +110,11 @@ func TestOf(t *testing.T) {
 		"one that does less": {[]change{halfWay, less}, open, "it has failed: bad log"},
 		"but breaks a check": {[]change{halfWay, less, fails}, fail, "audit"},
 		"and a failed check": {[]change{halfWay, fails}, open, `may be the cause of check "audit"`},
+
+		"an optional fault that misses": {[]change{optional, misses}, open, "hit nothing"},
+		"beside one that hits":          {[]change{optional, misses, again}, pass, ""},
+		"which excuses no other":        {[]change{misses, again}, open, "hit nothing"},
+		"and no refusal":                {[]change{optional, again, func(f facts) { f.Faults[0].Problem = "no" }}, open, ": no"},
 
 		"a lost node":              {[]change{lost}, open, "node n2"},
 		"and a check that fails":   {[]change{lost, fails}, open, "node n2 is gone (which may be"},

@@ -1,0 +1,113 @@
+package suite
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	"fermata/protocol/typed"
+)
+
+// maxReport limits a JUnit file, in bytes.
+const maxReport = 256 << 20
+
+var errNoJUnit = errors.New("it is no JUnit file")
+
+type testCase struct {
+	Class    string    `xml:"classname,attr"`
+	Name     string    `xml:"name,attr"`
+	Status   string    `xml:"status,attr"`
+	Failures []finding `xml:"failure"`
+	Errors   []finding `xml:"error"`
+	Skipped  *finding  `xml:"skipped"`
+}
+
+type finding struct {
+	Message string `xml:"message,attr"`
+	Type    string `xml:"type,attr"`
+	Text    string `xml:",chardata"`
+}
+
+// JUnit has no field that tells a wrong answer from a lost connection: pytest calls both a failure.
+var (
+	assertionType = regexp.MustCompile(`Assertion|ComparisonFailure|MultipleFailures|Expectation(NotMet|Failed)`)
+	// The forms are those of pytest, Node and Jest.
+	assertionText = regexp.MustCompile(`^(failed on teardown with ")?` +
+		`(assert |Failed(: |$)|[\w.]*Assertion\w*\b|(Error: )?expect\()`)
+)
+
+func (f finding) of(test string) Failure {
+	line, _, _ := strings.Cut(strings.TrimSpace(cmp.Or(f.Message, f.Text, f.Type, "it has failed")), "\n")
+	// Go's reporters say "Failed" whatever the cause, and pytest-timeout ends a test that waits for an answer.
+	other := line == "Failed" || strings.Contains(line, "Failed: Timeout")
+	return Failure{
+		Test: test, Reason: line, Detail: f.Text,
+		Assertion: assertionType.MatchString(f.Type) || assertionText.MatchString(line) && !other,
+	}
+}
+
+// read adds the test cases of a file.
+func (r *Report) read(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	data, err := io.ReadAll(io.LimitReader(f, maxReport))
+	if err := errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	d := xml.NewDecoder(bytes.NewReader(bytes.Map(inXML, typed.Text(data))))
+	d.CharsetReader = func(_ string, r io.Reader) (io.Reader, error) { return r, nil }
+	for begun := false; ; {
+		token, err := d.Token()
+		start, starts := token.(xml.StartElement)
+		switch {
+		case !begun && (err != nil || starts && !strings.HasPrefix(start.Name.Local, "testsuite")):
+			return errNoJUnit
+		case errors.Is(err, io.EOF):
+			return nil
+		case starts && start.Name.Local == "testcase":
+			var c testCase
+			if err = d.DecodeElement(&c, &start); err == nil {
+				r.add(c)
+			}
+		}
+		if begun = begun || starts; err != nil {
+			return fmt.Errorf("read %s: %w", path, err)
+		}
+	}
+}
+
+// inXML drops the control characters that reporters copy from a test's output, although XML forbids them.
+func inXML(r rune) rune {
+	if r < ' ' && !strings.ContainsRune("\t\r\n", r) {
+		return -1
+	}
+	return r
+}
+
+func (r *Report) add(c testCase) {
+	name := c.Name
+	if c.Class != "" && c.Class != c.Name {
+		name = c.Class + "." + c.Name
+	}
+	for _, f := range slices.Concat(c.Failures, c.Errors) {
+		if f.Message == "collection failure" { // pytest could not import the file
+			lines := strings.Split(strings.TrimSpace(f.Text), "\n")
+			cause := strings.TrimSpace(strings.TrimPrefix(lines[len(lines)-1], "E "))
+			r.Problem = cmp.Or(r.Problem, "the tests of "+name+" could not be loaded: "+cause)
+			return
+		}
+		r.Failures = append(r.Failures, f.of(name))
+	}
+	if c.Skipped == nil && c.Status != "notrun" || c.Skipped != nil && c.Skipped.Type == "pytest.xfail" {
+		r.Ran++
+	}
+}

@@ -1,0 +1,109 @@
+package suite_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"fermata/cmd/internal/campaign/suite"
+	"fermata/protocol/mustrun"
+)
+
+func project(t *testing.T, files map[string]string) string {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "my project")
+	for name, text := range files {
+		path := filepath.Join(dir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte(text), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+// report runs a command, and sums its report up. A failed assertion has an exclamation mark.
+func report(t *testing.T, dir, command string, alone bool) string {
+	run := suite.Run{Command: command, Dir: dir, JUnit: filepath.Join(t.TempDir(), "it's here.xml"), Alone: alone}
+	cmd := exec.CommandContext(t.Context(), "sh", "-c", command)
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), run.Begin()...)
+	output, _ := cmd.CombinedOutput()
+	r := run.End(cmd.ProcessState.ExitCode(), string(output))
+	said := fmt.Sprint(r.Ran, " ran")
+	for _, f := range r.Failures {
+		said += ", " + f.Test + map[bool]string{true: "!", false: "?"}[f.Assertion]
+	}
+	return said + ". " + r.Problem
+}
+
+const tests = `import pytest
+@pytest.fixture
+def ready(): assert False
+@pytest.fixture
+def audit():
+    yield
+    assert 1 == 2
+def test_good(): pass
+def test_bare(): assert [] == [1]
+def test_told(): assert False, "lost"
+def test_fail(): pytest.fail("lost")
+def test_down(): raise ConnectionError("AssertionError")
+def test_early(ready): pass
+def test_late(audit): pass
+def test_skip(): pytest.skip("no server")
+`
+
+func TestRun_OfPytest(t *testing.T) {
+	mustrun.Need(t, mustrun.Python)
+	dir := project(t, map[string]string{"t.py": tests, "bad.py": "import no_such_module"})
+	for args, want := range map[string]string{
+		"t.py | cat": "7 ran, t.test_bare!, t.test_told!, t.test_fail!, t.test_down?, t.test_early?, t.test_late!. ",
+
+		"t.py -k 'good or told' --junitxml=out/own.xml": "2 ran, t.test_told!. ",
+
+		"t.py -k skip":   "0 ran. no tests ran",
+		"t.py -k absent": "0 ran. no tests ran",
+		"--no-such-flag": "0 ran. pytest could not run the tests; exit status 4",
+		"bad.py":         "0 ran. the tests of bad could not be loaded: ModuleNotFoundError: No module named 'no_such_module'",
+	} {
+		if got := report(t, dir, "/usr/bin/python3 -m pytest "+args, true); got != want {
+			t.Errorf("pytest %s: %q, want %q", args, got, want)
+		}
+	}
+}
+
+func TestRun_OfOtherCommands(t *testing.T) {
+	const surefire = "\uFEFF" + `<?xml version="1.0" encoding="ISO-8859-1"?><testsuite>
+<testcase classname="A" name="a"><failure type="org.opentest4j.AssertionFailedError">` + "\x1b[0m" + `</failure></testcase>
+<testcase classname="A" name="b"><error type="java.net.ConnectException"/></testcase></testsuite>`
+	for _, c := range []struct {
+		command, want string
+		alone         bool
+	}{
+		{"echo '<coverage/>' >coverage.xml", "0 ran. ", true},
+		{"exit 3", "0 ran, ?. ", true},
+		{"echo AssertionError: lost; false", "0 ran, !. ", true},
+		{"mkdir -p a/b; cp old.xml a/b", "2 ran, A.a!, A.b?. ", true},
+		{`cp old.xml "$FERMATA_JUNIT"`, "2 ran, A.a!, A.b?. ", false},
+		{"cp old.xml new.xml", "0 ran. trials side by side", false},
+		{"head -n 2 old.xml >new.xml", "0 ran. read ", true},
+	} {
+		got := report(t, project(t, map[string]string{"old.xml": surefire}), c.command, c.alone)
+		if !strings.HasPrefix(got, c.want) || strings.HasSuffix(c.want, ". ") && got != c.want {
+			t.Errorf("%s: %q, want %q", c.command, got, c.want)
+		}
+	}
+}
+
+func TestSources(t *testing.T) {
+	dir := project(t, map[string]string{
+		"tests/a.py": "", "ledger.txt": "", "env/pyvenv.cfg": "", "env/b.py": "", ".tox/c.py": "", "htmlcov/d.js": "",
+	})
+	if got := suite.Sources(dir); !slices.Equal(got, []string{dir + "/tests/a.py"}) {
+		t.Errorf("sources %q", got)
+	}
+}
