@@ -15,10 +15,12 @@ import (
 
 	"fermata/cmd/internal/container/pid1"
 	"fermata/cmd/internal/container/pid1/environ"
+	"fermata/cmd/internal/container/pid1/health"
 	"fermata/cmd/internal/container/pid1/launch"
 	"fermata/cmd/internal/container/pid1/process"
 	"fermata/cmd/internal/container/pid1/sshclient"
 	"fermata/cmd/internal/container/pid1/sshd"
+	"fermata/cmd/internal/container/pid1/ulimit"
 	"fermata/cmd/internal/container/plan"
 	"fermata/cmd/internal/share"
 	"fermata/cmd/internal/share/guest"
@@ -45,6 +47,8 @@ var programs = map[string]entry{
 var subcommands = map[string]entry{
 	plan.DataArgument:         {run: plain(printData), anywhere: true},
 	plan.ExecArgument:         {run: become},
+	plan.HealthArgument:       {run: health.Main},
+	ulimit.Argument:           {run: becomeLimited},
 	environ.PrintArgument:     {run: environ.Print},
 	environ.RunscriptArgument: {run: becomeEntryPoint},
 	launch.EnterArgument:      {run: launch.Enter},
@@ -120,6 +124,14 @@ func become(args []string) int {
 
 func becomeEntryPoint(args []string) int {
 	command, err := environ.OfRunscript(context.Background(), args)
+	if err != nil {
+		return fail(1, err)
+	}
+	return become(command)
+}
+
+func becomeLimited(args []string) int {
+	command, err := ulimit.Apply(args)
 	if err != nil {
 		return fail(1, err)
 	}

@@ -11,12 +11,14 @@ import (
 	"fermata/internal/ulimitname"
 )
 
-// minLimitedMemory is the least that Docker allows.
-const minLimitedMemory = 6 << 20
+const (
+	minLimitedMemory = 6 << 20 // the least that Docker allows
+	maxHostname      = 64      // HOST_NAME_MAX
+	maxName          = 200     // a volume's becomes part of the name of a file
+)
 
 var (
-	hostForm   = regexp.MustCompile(`^\w[\w.-]{0,252}$`)
-	ownName    = regexp.MustCompile(`^\w[\w.-]{0,63}$`) // HOST_NAME_MAX
+	nameForm   = regexp.MustCompile(`^[\w.-]+$`) // of hosts, services and volumes
 	groupForm  = regexp.MustCompile(`^[^\s:]+$`)
 	sysctlForm = regexp.MustCompile(`^[\w-]+(?:[./][\w-]+)+$`)
 )
@@ -99,10 +101,10 @@ func (p place) sysctl() string {
 func (p place) extraHost() string {
 	s, ok := p.text()
 	name, address, _ := strings.Cut(s, "=")
-	if a, err := netip.ParseAddr(address); ok && (err != nil || a.Zone() != "" || !hostForm.MatchString(name)) {
+	if a, err := netip.ParseAddr(address); ok && (err != nil || a.Zone() != "" || !nameForm.MatchString(name)) {
 		p.problem("%s is not NAME=ADDRESS", clip(s))
 	}
 	return s
 }
 
-func (p place) group() string { return p.matching(groupForm, "the name or number of a group") }
+func (p place) group() string { return p.matching(groupForm, maxName, "the name or number of a group") }

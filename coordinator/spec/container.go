@@ -334,7 +334,10 @@ func (s *Spec) completeContainer(t *template, e entry) {
 	if len(t.disks) > maxDisks-3 {
 		e.at.problem("a container has at most %d disks, beside its image, its changes and its seed", maxDisks-3)
 	}
-	for _, d := range t.disks {
+	for i, d := range t.disks {
+		if len(g.Container.Binds()) > 0 && (d.disk.Name == BindsDisk || i == maxDisks-4) {
+			e.keys["disks"].problem("a container with binds has at most %d, and none named %s", maxDisks-4, BindsDisk)
+		}
 		if d.disk.Name == ImageDisk || d.disk.Name == ChangesDisk || d.disk.Bus != "" {
 			e.keys["disks"].problem("those of a container are on virtio-blk, and not named %s or %s", ImageDisk, ChangesDisk)
 		}

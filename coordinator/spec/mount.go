@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +17,9 @@ const (
 	MountVolume = "volume" // a directory on the guest's disk, which begins with what the image has in its place
 	MountTmpfs  = "tmpfs"
 )
+
+// BindsDisk is the name of the read-only disk that a container with binds gets behind its own.
+const BindsDisk = "binds"
 
 const maxMounts = 256
 
@@ -35,12 +37,15 @@ type Mount struct {
 	Mode, UID, GID *uint32 // of Target itself; nil: as in the source
 }
 
+// Binds returns the mounts of the type MountBind.
+func (c *Container) Binds() []Mount {
+	return slices.DeleteFunc(slices.Clone(c.Mounts), func(m Mount) bool { return m.Type != MountBind })
+}
+
 // mountKeys are the keys that only some types of mounts have.
 var mountKeys = map[string][]string{
 	MountBind: {"source", "content"}, MountVolume: {"source", "nocopy"}, MountTmpfs: {"size", "exec"},
 }
-
-var volumeForm = regexp.MustCompile(`^[\w.-]{1,200}$`)
 
 func (p place) mounts() (all []Mount) {
 	for _, item := range p.items(maxMounts) {
@@ -71,7 +76,7 @@ func (p place) mount() Mount {
 	}
 	switch source := f["source"]; {
 	case m.Type == MountVolume:
-		m.Source = source.matching(volumeForm, "the name of a volume")
+		m.Source = source.matching(nameForm, maxName, "the name of a volume")
 	case m.Type != MountBind || len(f) == 0:
 	case source.Given() == f["content"].Given():
 		p.problem("want either source or content")

@@ -73,9 +73,9 @@ func (p place) fieldsWith(known ...string) map[string]place {
 }
 
 // matching reads a text of some form.
-func (p place) matching(form *regexp.Regexp, want string) string {
+func (p place) matching(form *regexp.Regexp, limit int, want string) string {
 	s, ok := p.text()
-	if ok && !form.MatchString(s) {
+	if ok && p.checkLine("name", s, limit) && !form.MatchString(s) {
 		p.problem("%s is not %s", clip(s), want)
 	}
 	return s
@@ -135,14 +135,14 @@ func (p place) port() Port {
 
 // decodeService reads the keys that a container has in common with a service of Compose.
 func (c *Container) decodeService(f map[string]place) {
-	c.Service = f["service"].matching(volumeForm, "the name of a service")
+	c.Service = f["service"].matching(nameForm, maxName, "the name of a service")
 	c.NoEntrypoint = f["entrypoint"].Given() && !f["entrypoint"].boolean()
-	c.Restart = f["restart"].matching(restartForm, "no, always, unless-stopped, on-failure or on-failure:COUNT")
+	c.Restart = f["restart"].matching(restartForm, maxName, "no, always, unless-stopped, on-failure or on-failure:COUNT")
 	c.Health = f["health"].health()
 	c.DependsOn = listOf(f["depends_on"], maxGuests, place.dependency)
 	c.Mounts = f["mounts"].mounts()
 	c.Ports = listOf(f["ports"], maxPorts, place.port)
-	c.Hostname = f["hostname"].matching(ownName, "a host name of at most 64 characters")
+	c.Hostname = f["hostname"].matching(nameForm, maxHostname, "a host name")
 	c.ExtraHosts = listOf(f["extra_hosts"], maxWords, place.extraHost)
 	c.Ulimits = mapOf(f["ulimits"], place.ulimit)
 	c.Sysctls = mapOf(f["sysctls"], place.sysctl)

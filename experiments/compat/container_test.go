@@ -67,6 +67,7 @@ func checkCache(t *testing.T, commit string) {
 				f := facts{}
 				said := output(t, "", binary, "container", "pull", image, "--cache", cache, "-o", "yaml")
 				listed := output(t, cache, "find", ".", "-mindepth", "2", "!", "-type", "d",
+					"!", "-name", "service.json",
 					"!", "-name", "stop-signal", "!", "-name", "complete", // the release has no such files
 					"-printf", `%p was written at %T@\n`)
 				for line := range strings.Lines(string(said) + string(listed)) {

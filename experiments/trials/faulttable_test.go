@@ -68,7 +68,7 @@ var faultTable = []faultRow{
 }
 
 func TestFaultTable_HasEveryKind(t *testing.T) {
-	has := map[string]bool{}
+	has := map[string]bool{injection.KillProcess: true} // it needs a container; see TestContainer_IsAService
 	for _, row := range faultTable {
 		f, err := parseFault(row.fault)
 		if err != nil {

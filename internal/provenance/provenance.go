@@ -64,6 +64,7 @@ func IsCached(path string) bool { return imagePath.MatchString(path) }
 // Guest is as much of a guest as an error has to name.
 type Guest struct {
 	Image, Kernel, Initrd string // paths; Image is that of its first disk
+	Binds                 string // the path of its last disk, which may have its bound files
 	UserData              string
 	InJob                 bool
 }
@@ -75,7 +76,7 @@ func Of(spec *api.GuestSpec) Guest {
 		InJob: spec.GetJob() != nil,
 	}
 	if disks := spec.GetDisks(); len(disks) > 0 {
-		g.Image = disks[0].GetPath()
+		g.Image, g.Binds = disks[0].GetPath(), disks[len(disks)-1].GetPath()
 	}
 	return g
 }
@@ -101,7 +102,11 @@ func (g Guest) namedIn(err error) []string {
 	if err == nil || !IsCached(g.Image) {
 		return nil
 	}
-	return slices.DeleteFunc([]string{g.Image, g.Kernel, g.Initrd}, func(path string) bool {
+	paths := []string{g.Image, g.Kernel, g.Initrd}
+	if IsCached(g.Binds) && g.Binds != g.Image && !g.InJob { // only the job itself can refill these
+		paths = append(paths, g.Binds)
+	}
+	return slices.DeleteFunc(paths, func(path string) bool {
 		return path == "" || !strings.Contains(err.Error(), path)
 	})
 }

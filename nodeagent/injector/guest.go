@@ -25,6 +25,8 @@ var guestKinds = map[string]guestKind{
 	injection.Reset:  {plan: planReset, begin: beginReset},
 	injection.Flip:   {plan: planFlip, begin: beginFlip},
 	injection.Clock:  {plan: planClock, begin: beginClock, revert: revertClock},
+
+	injection.KillProcess: {plan: planKillProcess, begin: beginKillProcess, revert: releaseProgram},
 }
 
 // drainBudget bounds the wait for a guest to take the frames that are on their way. Only one without a working driver

@@ -101,6 +101,7 @@ func Kinds() []Kind {
 		kind(Corrupt, Wire, "for", match+sample, "flip a bit in frames"),
 		kind(Bandwidth, Wire, "for rate", match, "limit the speed of each link"),
 		kind(Kill, Guest, "guests for", "", "stop at once; boot when the fault ends"),
+		kind(KillProcess, Guest, "guests for", "", "kill the program of a container"),
 		kind(PowerCut, Guest, "guests for", "after torn tear keep-writes", "kill, and lose unflushed writes"),
 		kind(Pause, Guest, "guests for", "", "stop; continue when the fault ends"),
 		kind(Freeze, Guest, "guests for", "", "pause, but let the clocks run"),

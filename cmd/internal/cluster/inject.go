@@ -30,7 +30,7 @@ cannot be done is refused. The kinds are:
 `
 	for _, k := range injection.Kinds() {
 		kinds = append(kinds, k.Name)
-		long += fmt.Sprintf("\n  %-11s %-40s --%s", k.Name, k.Summary, strings.Join(k.Needs, " --"))
+		long += fmt.Sprintf("\n  %-12s %-39s --%s", k.Name, k.Summary, strings.Join(k.Needs, " --"))
 	}
 	c := o.Reads(&cobra.Command{
 		Use:   "inject CLUSTER KIND",

@@ -3,6 +3,7 @@
 //	command     the command "container"
 //	source      reads images
 //	rootfs      flattens their layers
+//	bound       makes an image of the files that a container binds
 //	cache       keeps the results, and boot files
 //	site        the settings, and the programs of this machine
 //	kernel      a kernel and its modules
@@ -19,6 +20,7 @@ import (
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/container/cache"
+	"fermata/cmd/internal/container/plan"
 	"fermata/cmd/internal/container/site"
 	"fermata/cmd/internal/container/source"
 	"fermata/cmd/internal/progress"
@@ -66,7 +68,7 @@ func (c Caller) Pull(ctx context.Context, name, shared string) (e cache.Entry, _
 	if err != nil {
 		return e, err
 	}
-	return c.pull(ctx, own, name)
+	return c.pull(ctx, own, name, plan.Service)
 }
 
 // openCache gives a user who has neither a site's cache nor an installation the one in the private directory.
@@ -84,7 +86,7 @@ func (c Caller) openCache(s site.Site) (cache.Cache, error) {
 	return cache.Open(shared, cache.Trust(s.HasCacheOfLab()))
 }
 
-func (c Caller) pull(ctx context.Context, own cache.Cache, name string) (e cache.Entry, err error) {
+func (c Caller) pull(ctx context.Context, own cache.Cache, name string, use plan.Use) (e cache.Entry, err error) {
 	image, err := source.Open(ctx, name, c.Env.Getenv)
 	if err != nil {
 		return e, err
@@ -112,6 +114,13 @@ func (c Caller) pull(ctx context.Context, own cache.Cache, name string) (e cache
 	if err == nil && e.SignalUnknown != nil {
 		c.Env.Notice("%s gets SIGTERM to stop, because the cache lacks its stop signal and the registry does not "+
 			"tell it (%s); pull it once where the registry answers", text.Shown(name), text.OneLine(e.SignalUnknown))
+	}
+	if err == nil && use == plan.Service {
+		if unknown := e.ReadService(ctx, image); unknown != nil && ctx.Err() == nil {
+			c.Env.Notice("%s runs without its own HEALTHCHECK and VOLUMEs, because the cache lacks them and the registry "+
+				"does not tell them (%s); pull it once where the registry answers", text.Shown(name), text.OneLine(unknown))
+		}
+		err = ctx.Err()
 	}
 	return e, err
 }

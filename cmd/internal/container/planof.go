@@ -44,6 +44,8 @@ func planOf(g *spec.Guest, image cache.Entry, use plan.Use) (p plan.Plan, err er
 		p.Dir = "/" + p.Dir
 	}
 	switch app := p.Environment.App; {
+	case c.NoEntrypoint:
+		own.Entrypoint = nil
 	case app != "":
 		own.Entrypoint = []string{path.Join(plan.Apps, app, "scif/runscript")}
 	case p.Environment.Scripts:
@@ -51,7 +53,7 @@ func planOf(g *spec.Guest, image cache.Entry, use plan.Use) (p plan.Plan, err er
 	case slices.Equal(own.Entrypoint, []string{""}): // a Dockerfile clears it so
 		own.Entrypoint = nil
 	}
-	switch p.RunsEntry = c.Command == nil; {
+	switch p.RunsEntry = c.Command == nil && !c.NoEntrypoint; {
 	case c.Command != nil:
 		p.Command = slices.Concat(c.Command, c.Args)
 	case c.Args != nil:
@@ -63,7 +65,8 @@ func planOf(g *spec.Guest, image cache.Entry, use plan.Use) (p plan.Plan, err er
 		return p, fault.WithHint(fault.New(fault.Invalid, "it has no entry point, so the job would do nothing"),
 			"give a COMMAND after --")
 	}
-	return p, nil
+	err = planService(&p, c, image.Service)
+	return p, err
 }
 
 func environmentOf(c *spec.Container, image cache.Entry, use plan.Use) (plan.Environment, error) {

@@ -13,6 +13,7 @@ import (
 
 	"fermata/cmd/internal/container/cache"
 	"fermata/cmd/internal/container/plan"
+	"fermata/cmd/internal/container/source"
 	"fermata/coordinator/spec"
 	"fermata/internal/provenance"
 	"fermata/protocol/fault"
@@ -30,6 +31,7 @@ type recipe struct {
 	Use        plan.Use       `json:"use"`
 	Image      string         `json:"image"` // its description in the cache
 	StopSignal string         `json:"stop_signal"`
+	Service    source.Service `json:"service,omitzero"`
 }
 
 // maxRecipeBytes bounds a recipe when it is unpacked.
@@ -49,7 +51,9 @@ func recordOf(g *spec.Guest, image cache.Entry, use plan.Use) (r provenance.Reco
 	}
 	var packed bytes.Buffer
 	z := gzip.NewWriter(&packed)
-	err = json.NewEncoder(z).Encode(recipe{c, *g.CloudInit, g.Kernel, use, string(description), image.StopSignal})
+	err = json.NewEncoder(z).Encode(recipe{
+		c, *g.CloudInit, g.Kernel, use, string(description), image.StopSignal, image.Service,
+	})
 	err = errors.Join(err, z.Close())
 	r.Recipe = packed.Bytes()
 	return r, err

@@ -25,9 +25,9 @@ type Refill struct {
 	Progress source.Progress
 }
 
-// Refilled is an image, or a kernel with its RAM disk.
+// Refilled is an image, the files that a guest binds, or a kernel with its RAM disk.
 type Refilled struct {
-	Kind  string   `json:"kind"` // image or boot-files
+	Kind  string   `json:"kind"` // image, bound-files or boot-files
 	Paths []string `json:"paths"`
 	State string   `json:"state"`
 	From  string   `json:"from,omitempty"`
@@ -63,11 +63,22 @@ func distinct[K comparable](s *spec.Spec, key func(made) K) (all []made) {
 	return all
 }
 
-// Images brings the images back, which is all that checkpoints and restarts need. It goes on after an error.
+// Images brings the images and bound files back, which is all that checkpoints and restarts need. It goes on
+// after an error.
 func (r Refill) Images(ctx context.Context, s *spec.Spec) (all []Refilled, err error) {
 	for _, m := range distinct(s, made.image) {
 		if done, failure := r.image(ctx, m); failure != nil {
 			err = errors.Join(err, fmt.Errorf("image of guest %s: %w", m.Name, failure))
+		} else {
+			all = append(all, done)
+		}
+	}
+	for _, m := range distinct(s, made.binds) {
+		if m.binds() == "" {
+			continue
+		}
+		if done, failure := refillBinds(ctx, m); failure != nil {
+			err = errors.Join(err, fmt.Errorf("bound files of guest %s: %w", m.Name, failure))
 		} else {
 			all = append(all, done)
 		}
@@ -88,7 +99,7 @@ func (r Refill) image(ctx context.Context, m made) (Refilled, error) {
 			text.Shown(text.Command(cmp.Or(m.Source, "SOURCE"))))
 	}
 	if r.Progress == nil {
-		r.Progress = func(string, int64, int64) {}
+		r.Progress = noProgress
 	}
 	var description []byte
 	if recipe, err := readRecipe(m.Recipe); err == nil { // otherwise the cache may have it
@@ -187,7 +198,7 @@ func (r *resolver) rebuild(ctx context.Context, m made) (content cache.BootConte
 		return content, err
 	}
 	image, is := cache.Described(m.image(), []byte(recipe.Image))
-	if image.StopSignal = recipe.StopSignal; !is {
+	if image.StopSignal, image.Service = recipe.StopSignal, recipe.Service; !is {
 		return content, fault.New(fault.Mismatch, "their recipe is that of another image")
 	}
 	if r.programs.Init == nil {

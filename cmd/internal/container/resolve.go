@@ -2,9 +2,11 @@ package container
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"strings"
 
+	"fermata/cmd/internal/container/bound"
 	"fermata/cmd/internal/container/cache"
 	"fermata/cmd/internal/container/initramfs"
 	"fermata/cmd/internal/container/kernel"
@@ -47,7 +49,11 @@ func (c Caller) Resolve(ctx context.Context, s *spec.Spec, use plan.Use) (out Re
 		if g.Container == nil {
 			continue
 		}
-		key := fmt.Sprintf("%#v %#v %q", *g.Container, *g.CloudInit, g.Kernel)
+		written, err := json.Marshal(recipe{Container: *g.Container, CloudInit: *g.CloudInit, Kernel: g.Kernel})
+		if err != nil {
+			return out, err
+		}
+		key := string(written)
 		b, made := boots[key]
 		if !made {
 			if b, err = r.prepare(ctx, own, g, use); err != nil {
@@ -88,6 +94,7 @@ func (c Caller) newResolver() (r *resolver, err error) {
 type boot struct {
 	cache.Boot
 	root, dir string
+	binds     string // empty: none
 	record    provenance.Record
 }
 
@@ -97,6 +104,9 @@ func (b boot) apply(g *spec.Guest) {
 		{Name: spec.ImageDisk, Path: b.root, Format: "raw", ReadOnly: true},
 		{Name: spec.ChangesDisk, SizeBytes: g.Container.DiskBytes},
 	}, g.Disks...)
+	if b.binds != "" { // last, so that the guest's own disks keep their devices
+		g.Disks = append(g.Disks, spec.Disk{Name: spec.BindsDisk, Path: b.binds, Format: "raw", ReadOnly: true})
+	}
 	g.CloudInit, g.Container = &spec.CloudInit{User: plan.Login}, nil // the rest is in the plan
 }
 
@@ -109,9 +119,12 @@ func (r *resolver) prepare(ctx context.Context, own cache.Cache, g *spec.Guest, 
 	if _, err := r.kernel(g.Kernel); err != nil { // first, because a conversion may take long
 		return b, err
 	}
+	if b.binds, err = putBinds(ctx, own, g.Container); err != nil {
+		return b, err
+	}
 	image, known := r.images[g.Container.Image]
 	if !known {
-		if image, err = r.caller.pull(ctx, own, g.Container.Image); err != nil {
+		if image, err = r.caller.pull(ctx, own, g.Container.Image, use); err != nil {
 			return b, err
 		}
 		r.images[g.Container.Image] = image
@@ -143,7 +156,14 @@ func (r *resolver) build(ctx context.Context, g *spec.Guest, image cache.Entry,
 	if use.HasCommand() {
 		wishes = []string{kernel.ForShares}
 	}
-	if content.Modules, content.LateModules, err = k.Modules(image.FileSystem, wishes...); err != nil && g.Kernel == "" {
+	if use == plan.Service || p.Restart.AfterFailure {
+		wishes = append(wishes, kernel.ForRestarts)
+	}
+	fileSystems := image.FileSystem
+	if len(g.Container.Binds()) > 0 {
+		fileSystems += " " + bound.FileSystem
+	}
+	if content.Modules, content.LateModules, err = k.Modules(fileSystems, wishes...); err != nil && g.Kernel == "" {
 		return out, p, r.site.OtherKernel(err)
 	} else if err != nil {
 		return out, p, err

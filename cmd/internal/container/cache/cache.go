@@ -6,6 +6,7 @@
 //	NAME/root           the file system
 //	NAME/image.json     its description, whose SHA-256 is NAME; so a path never gets other bytes
 //	NAME/stop-signal    what the description lacks, because it must stay the same in all releases
+//	NAME/service.json   likewise
 //	NAME/complete       says that no release has left out files; see review
 //	source-IDENTITY     a symbolic link to NAME
 //	KIND-SHA256         a kernel or a RAM disk
@@ -60,6 +61,8 @@ type Entry struct {
 	Identity string `json:"-"`
 	// StopSignal ends the program. It is spelled as in the image's configuration, and empty if that has none.
 	StopSignal string `json:"-"`
+	// Service is empty until ReadService has set it.
+	Service source.Service `json:"-"`
 	// SignalUnknown says why neither the cache nor the source could tell StopSignal.
 	SignalUnknown error `json:"-"`
 	// Unreviewed is the error that kept Get from checking an older release's entry for missing files.

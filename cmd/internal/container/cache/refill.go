@@ -78,6 +78,7 @@ func (c Cache) Refill(ctx context.Context, path string, description []byte, imag
 					return err
 				}
 				_, _ = stopSignal(ctx, c.path(name), image) // so that a later Get needs no registry
+				_ = (&Entry{Path: path}).ReadService(ctx, image)
 				return c.offer(name, image)
 			})
 			if !errors.Is(err, errOther) || !layered {

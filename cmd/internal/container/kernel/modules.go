@@ -45,6 +45,9 @@ var early = []need{
 
 var late = []need{{names: "virtio_console"}, {names: "vmgenid", optional: true}}
 
+// ForRestarts is the wish of a guest that has to end the connections which its program has left.
+const ForRestarts = "tcp_diag"
+
 func nameOf(file string) string {
 	name, _, _ := strings.Cut(path.Base(file), ".")
 	return strings.ReplaceAll(name, "-", "_")
@@ -67,14 +70,18 @@ func (k *Kernel) readLists() error {
 }
 
 // Modules returns what a guest loads before and after the start of its program, each in the order of loading. The
-// wishes come last, if the kernel has them.
-func (k *Kernel) Modules(fileSystem string, wishes ...string) (first, then []Module, _ error) {
+// wishes come last, if the kernel has them. Blanks separate the file systems.
+func (k *Kernel) Modules(fileSystems string, wishes ...string) (first, then []Module, _ error) {
 	late := slices.Clone(late)
 	for _, name := range wishes {
 		late = append(late, need{names: name, optional: true})
 	}
 	c := closure{Kernel: k, seen: map[string]bool{}}
-	firstErr := c.addAll(slices.Concat(early, []need{{names: fileSystem}}))
+	early := slices.Clone(early)
+	for name := range strings.FieldsSeq(fileSystems) {
+		early = append(early, need{names: name})
+	}
+	firstErr := c.addAll(early)
 	n := len(c.modules)
 	if err := errors.Join(firstErr, c.addAll(late)); err != nil {
 		return nil, nil, err

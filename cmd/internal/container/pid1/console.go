@@ -27,7 +27,8 @@ func takeConsole() error {
 }
 
 // start starts a program that writes to the console. It has input only if it is interactive, and that is a terminal.
-func (g *guest) start(as process.Identity, interactive bool, args ...string) (*process.Process, error) {
+func (g *guest) start(in process.Starter, as process.Identity, interactive bool,
+	args ...string) (*process.Process, error) {
 	c := process.Command{Args: args, As: as}
 	if g.relay != nil {
 		c.Files[1] = g.relay.in
@@ -50,7 +51,7 @@ func (g *guest) start(as process.Identity, interactive bool, args ...string) (*p
 			return nil, err
 		}
 	}
-	return g.table.Start(c)
+	return in.Start(c)
 }
 
 // drainConsole waits until the console has sent all output. tcdrain would need the terminal's foreground.

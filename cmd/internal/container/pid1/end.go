@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/cmd/internal/container/pid1/process"
+	"fermata/cmd/internal/container/pid1/program"
 	"fermata/cmd/internal/container/plan"
 	"fermata/protocol/wait"
 )
@@ -21,25 +22,35 @@ const (
 )
 
 // end ends the guest in the way of its use, and never returns. It reports before it waits for a disk, which may stall.
-func (g *guest) end(o outcome) {
-	g.relay.flush()
-	if o.status != 0 && g.Use == plan.Service {
-		fmt.Printf("\n%s", plan.Crashes)
+func (g *guest) end(o *program.Outcome) {
+	heading := plan.Crashes
+	if o.Broken {
+		heading = plan.Broken
 	}
-	if say("%s", o.reason); o.status == 0 {
+	if g.announce(heading, o); o.Status == 0 {
 		g.shutDown(false)
 	}
 	if g.Use == plan.Service {
 		unix.Sync()
 		drainConsole()
-		os.Exit(o.status) // the kernel panics, which recovery and campaigns take for a failure
+		os.Exit(o.Status) // the kernel panics, which recovery and campaigns take for a failure
 	}
 	// Powering off would pass for success, if the next attempt of the job began from a checkpoint behind this line.
 	go unix.Sync()
 	for {
-		fmt.Printf("\nfermata-exit %d\n", o.status)
+		fmt.Printf("\nfermata-exit %d\n", o.Status)
 		time.Sleep(repeatEvery)
 	}
+}
+
+// announce says why the program has ended. The failure of a service gets a heading, in the same write.
+func (g *guest) announce(heading string, o *program.Outcome) {
+	g.relay.flush()
+	said := line("%s", o.Reason)
+	if o.Status != 0 && g.Use == plan.Service {
+		said = "\n" + heading + said
+	}
+	fmt.Print(said)
 }
 
 // stopProgram does what "docker stop" does: the program alone gets its signal, and later SIGKILL.
@@ -75,7 +86,7 @@ func (g *guest) shutDown(reboot bool) {
 		how = unix.LINUX_REBOOT_CMD_RESTART
 	}
 	say("cannot shut down: %v", unix.Reboot(how))
-	os.Exit(notSetUp)
+	os.Exit(program.NotSetUp)
 }
 
 // poll waits for a condition, but goes on without it after a limit.

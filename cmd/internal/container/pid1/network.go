@@ -22,7 +22,7 @@ import (
 const leaseTime = 2 * time.Minute
 
 // connect names the guest, brings its cards up, and asks for addresses where the seed expects an answer.
-func connect(s seed) error {
+func connect(s seed, extraHosts []string) error {
 	links, err := netlink.LinkList()
 	if err := cmp.Or(err, unix.Sethostname([]byte(s.Hostname))); err != nil {
 		return err
@@ -52,6 +52,10 @@ func connect(s seed) error {
 		go keepLease(links[i], lease)
 	}
 	hosts, resolver := nameFiles(s.Hostname, leases)
+	for _, extra := range extraHosts {
+		name, address, _ := strings.Cut(extra, "=")
+		hosts += address + " " + name + "\n"
+	}
 	return errors.Join(os.MkdirAll("/etc", 0o755),
 		replace("/etc/hostname", s.Hostname+"\n"), replace("/etc/hosts", hosts), replace("/etc/resolv.conf", resolver))
 }

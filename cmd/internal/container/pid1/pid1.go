@@ -4,6 +4,7 @@ package pid1
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,16 +14,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/cmd/internal/container/pid1/agent"
-	"fermata/cmd/internal/container/pid1/environ"
+	"fermata/cmd/internal/container/pid1/mounts"
 	"fermata/cmd/internal/container/pid1/process"
+	"fermata/cmd/internal/container/pid1/program"
 	"fermata/cmd/internal/container/pid1/sshd"
 	"fermata/cmd/internal/container/plan"
 	"fermata/protocol/login"
 	"fermata/protocol/text"
 )
-
-// notSetUp is the status of a guest whose program could not be reached, as with "docker run".
-const notSetUp = 125
 
 // The signals that shut the guest down are those of systemd: SIGRTMIN+4 and SIGRTMIN+5 (systemd(1), Signals).
 const (
@@ -38,13 +37,8 @@ type guest struct {
 	relay   *relay   // nil: programs write to the console itself
 	users   users
 	keys    login.Keys
-	program *process.Process // nil: there is none
-}
-
-// outcome is why the guest has to end.
-type outcome struct {
-	status int
-	reason string
+	name    string // in the cluster
+	program *program.Supervisor
 }
 
 // Main never returns.
@@ -58,13 +52,13 @@ func Main() {
 	requests := make(chan os.Signal, 1)
 	signal.Notify(requests, PowerOff, Reboot)
 
-	g, booted := &guest{table: process.NewTable()}, make(chan outcome, 1)
+	g, booted := &guest{table: process.NewTable()}, make(chan *program.Outcome, 1)
 	go func() { booted <- g.boot() }()
 	select {
 	case s := <-requests: // from the script in the user data
 		g.shutDown(s == Reboot)
 	case o := <-booted:
-		if o.status != 0 {
+		if o != nil {
 			g.end(o)
 		}
 	}
@@ -74,48 +68,45 @@ func Main() {
 // attend waits for the end of the program or for a request to shut down, and never returns.
 func (g *guest) attend(requests, forProgram <-chan os.Signal) {
 	if err := errors.Join(loadModules(g.LateModules), os.RemoveAll(plan.Modules)); err != nil {
-		g.end(outcome{notSetUp, err.Error()})
+		g.end(program.Broken(err))
 	}
 	go g.serveAgent()
-	var ended <-chan struct{} // nil: no program runs
-	if g.program != nil {
-		ended = g.program.Done()
-	}
+	ended := make(chan *program.Outcome, 1)
+	go func() { ended <- g.program.Run() }()
 	var passed os.Signal
 	for {
 		select {
 		case s := <-requests:
-			if g.program != nil {
-				g.stopProgram(g.program)
+			if p := g.program.Stop(); p != nil {
+				g.stopProgram(p)
 			}
 			g.shutDown(s == Reboot)
 		case passed = <-forProgram:
-			if ended != nil {
-				_ = unix.Kill(g.program.PID, passed.(unix.Signal)) // it may just have ended
+			g.program.Signal(passed.(unix.Signal))
+		case o := <-ended:
+			if o == nil {
+				continue
 			}
-		case <-ended:
-			e := g.program.Wait()
-			o := outcome{e.Status, g.Command[0] + " " + e.String()}
-			if e.Signal == passed && (passed == unix.SIGTERM || passed == unix.SIGUSR1 || passed == unix.SIGUSR2) {
-				o.reason += "; process 1 has got that signal, perhaps from BusyBox's reboot or poweroff; " +
+			if o.Signal == passed && (passed == unix.SIGTERM || passed == unix.SIGUSR1 || passed == unix.SIGUSR2) {
+				o.Reason += "; process 1 has got that signal, perhaps from BusyBox's reboot or poweroff; " +
 					"use those in " + plan.Commands + " instead"
 			}
-			if o.status != 0 || !g.Use.HasCommand() {
+			if stays := g.Restart.Stays || o.Status == 0 && g.Use.HasCommand(); o.Broken || !stays {
 				g.end(o)
 			}
-			g.relay.flush()
-			say("%s", o.reason)
-			ended = nil
+			g.announce(plan.Fails, o)
 		}
 	}
 }
 
-func say(format string, args ...any) {
-	fmt.Printf("\n%s%s\n", plan.Prefix, text.Shown(text.OneLine(fmt.Errorf(format, args...))))
+func say(format string, args ...any) { fmt.Print(line(format, args...)) }
+
+func line(format string, args ...any) string {
+	return "\n" + plan.Prefix + text.Shown(text.OneLine(fmt.Errorf(format, args...))) + "\n"
 }
 
-// boot starts the program, and accepts logins. Its outcome is zero unless that fails.
-func (g *guest) boot() outcome {
+// boot starts the program, and accepts logins. Its outcome is nil unless that fails.
+func (g *guest) boot() *program.Outcome {
 	err := g.setUp()
 	var logins *sshd.Server
 	if err == nil {
@@ -125,21 +116,18 @@ func (g *guest) boot() outcome {
 		})
 	}
 	if err != nil {
-		return outcome{notSetUp, err.Error()}
+		return program.Broken(err)
 	}
-	if command := g.Command; len(command) > 0 {
-		if app := g.Environment.App; app != "" && g.RunsEntry && !process.IsProgram(command[0]) {
-			return outcome{process.NotFound, fmt.Sprintf("the app %q has no %%apprun, so it needs a command", app)}
-		}
-		if environ.IsDockerRunscript(command[0]) {
-			command = append([]string{plan.Init, environ.RunscriptArgument}, command...)
-		}
-		if g.program, err = g.start(g.users.ofProgram(), true, command...); err != nil {
-			return outcome{process.StatusOf(err), err.Error()}
+	if app := g.Environment.App; app != "" && g.RunsEntry && len(g.Command) > 0 && !process.IsProgram(g.Command[0]) {
+		return &program.Outcome{
+			Status: process.NotFound, Reason: fmt.Sprintf("the app %q has no %%apprun, so it needs a command", app),
 		}
 	}
-	go logins.Serve() // only now, so that a login proves the start of the program
-	return outcome{}
+	if o := g.supervise(); o != nil {
+		return o
+	}
+	go logins.Serve() // only now, so that a login proves the start of a program that has no dependencies
+	return nil
 }
 
 func (g *guest) setUp() error {
@@ -162,7 +150,8 @@ func (g *guest) setUp() error {
 	if err != nil {
 		return fmt.Errorf("read the seed: %w", err)
 	}
-	if err := connect(s); err != nil {
+	g.name, s.Hostname = s.Hostname, cmp.Or(g.Hostname, s.Hostname)
+	if err := connect(s, g.ExtraHosts); err != nil {
 		return fmt.Errorf("set up the network: %w", err)
 	}
 	if err := errors.Join(raiseLimits(), takeConsole()); err != nil {
@@ -173,6 +162,9 @@ func (g *guest) setUp() error {
 			return err
 		}
 	}
+	if err := g.furnish(s); err != nil {
+		return err
+	}
 	g.keys = s.keys
 	if g.users, err = g.findUsers(s); err != nil {
 		return err
@@ -180,7 +172,7 @@ func (g *guest) setUp() error {
 	if err := g.runSetup(); err != nil {
 		return fmt.Errorf("user data: %w", err)
 	}
-	return nil
+	return mounts.Protect(append([]plan.Mount{{Target: "/", ReadOnly: g.ReadOnly}}, g.Mounts...))
 }
 
 // raiseLimits gives programs what container engines and MPI libraries expect.
@@ -202,7 +194,7 @@ func (g *guest) runSetup() error {
 	if err != nil {
 		return err
 	}
-	script, err := g.start(root, false, path)
+	script, err := g.start(g.table, root, false, path)
 	if err != nil {
 		return err
 	}
@@ -217,7 +209,8 @@ func (g *guest) serveAgent() {
 		Start: func(args []string) (*process.Process, error) {
 			return g.table.Start(process.Command{Args: args, As: g.users.ofProgram()})
 		},
-		Disks: func() ([]*os.File, error) { return writableDisks(g.changes) },
+		Disks:   func() ([]*os.File, error) { return writableDisks(g.changes) },
+		Program: g.program,
 	})
 	if err := a.ServePort(); err != nil {
 		say("hooks will fail: %v", err)

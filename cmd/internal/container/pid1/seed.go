@@ -19,7 +19,8 @@ type seed struct {
 			Type string `json:"type"`
 		} `json:"subnets"`
 	} `json:"config"`
-	keys login.Keys
+	keys       login.Keys
+	diskBefore string // it has the bound files, if there are any
 }
 
 func readSeed() (s seed, err error) {
@@ -28,6 +29,9 @@ func readSeed() (s seed, err error) {
 		return s, fs.ErrNotExist
 	}
 	last := disks[len(disks)-1]
+	if len(disks) > 1 {
+		s.diskBefore = disks[len(disks)-2]
+	}
 	meta, metaErr := seedfile.Read(last, "meta-data")
 	network, networkErr := seedfile.Read(last, "network-config")
 	keys, keysErr := seedfile.Read(last, login.SeedFile)

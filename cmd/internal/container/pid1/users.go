@@ -69,6 +69,15 @@ func (g *guest) findUsers(s seed) (u users, _ error) {
 	if !slices.Contains(id.Groups, id.GID) { // so that a setgid program cannot shed it (CVE-2022-36109)
 		id.Groups = slices.Insert(id.Groups, 0, id.GID)
 	}
+	for _, name := range g.Groups {
+		member, err := process.Lookup(os.DirFS("/"), ":"+name)
+		if err != nil {
+			return u, err
+		}
+		if !slices.Contains(id.Groups, member.GID) {
+			id.Groups = append(id.Groups, member.GID)
+		}
+	}
 	if id.Home == "" && id.UID == 0 && g.Environment.Apptainer { // it has the home of the host's account
 		id.Home = "/root"
 	}

@@ -75,16 +75,22 @@ const Crashes = Prefix + "the guest is about to crash"
 // not started again.
 const Fails = Prefix + "the program has failed"
 
-// Broken is the line that precedes the reason why the init could not set a Service up. Its program has not run in this
-// boot. The kernel panics later, and there is no line Crashes.
+// Broken is the line that precedes the reason why the init could not set a Service up. Its program is not to
+// blame. The kernel panics later, and there is no line Crashes.
 const Broken = Prefix + "the container cannot be set up"
 
 // Restarts begins the line which says why the program is started again.
 const Restarts = Prefix + "restarting: "
 
+// Killed is part of that line, or of another, if the fault kill-process has ended the program.
+const Killed = "was killed by a fault"
+
 // HealthArgument makes the init's program run the health check now, and print what it has found. Any user may call it.
 // Further arguments are TCP ports. If there is no check, one of them has to listen.
 const HealthArgument = "health"
+
+// Unhealthy is the first line that HealthArgument prints if the regular checks have used up their retries.
+const Unhealthy = "the container is unhealthy"
 
 // The exit statuses of HealthArgument.
 const (
@@ -142,4 +148,17 @@ type Plan struct {
 
 	Setup   string   `json:"setup"`    // a script that runs as root before the program and before logins
 	SSHKeys []string `json:"ssh_keys"` // lines of authorized_keys
+
+	Restart    Restart           `json:"restart"`
+	Health     Health            `json:"health"`
+	DependsOn  []Dependency      `json:"depends_on"`
+	Mounts     []Mount           `json:"mounts"`
+	Hostname   string            `json:"hostname"`    // empty: the guest's name
+	ExtraHosts []string          `json:"extra_hosts"` // NAME=ADDRESS
+	Ulimits    []Ulimit          `json:"ulimits"`
+	Sysctls    map[string]string `json:"sysctls"`
+	ShmBytes   uint64            `json:"shm_bytes"` // 0: the kernel's default
+	ReadOnly   bool              `json:"read_only"`
+	Groups     []string          `json:"groups"` // further ones of User
+	Limits     Limits            `json:"limits"`
 }

@@ -49,6 +49,7 @@ func decode[T any](data []byte) (document T, err error) {
 type layered struct {
 	io.Closer
 	root    Root
+	config  []byte
 	signal  string
 	layers  []blob
 	digests []v1.Hash // of the layers when they are unpacked
@@ -63,7 +64,7 @@ func newLayered(config []byte, layers []blob, closer io.Closer) (Image, error) {
 	l := &layered{Closer: closer, layers: layers, digests: c.RootFS.DiffIDs, signal: c.Config.StopSignal, root: Root{
 		Digest: fmt.Sprintf("%x", sha256.Sum256(config)), FileSystem: "erofs",
 		Process: Process{c.Config.Entrypoint, c.Config.Cmd, c.Config.Env, c.Config.User, c.Config.WorkingDir},
-	}}
+	}, config: config}
 	for _, layer := range layers {
 		l.bytes += min(max(layer.size, 0), rootfs.MaxBytes+1)
 	}

@@ -57,6 +57,8 @@ type Image interface {
 	// StopSignal returns the signal that ends the program, as the configuration spells it, or nothing. It is no part of
 	// Root, on whose JSON the paths in caches depend. Before Write, it may need the registry.
 	StopSignal(ctx context.Context) (string, error)
+	// Service is like StopSignal, for more of the configuration.
+	Service(ctx context.Context) (Service, error)
 	io.Closer
 }
 

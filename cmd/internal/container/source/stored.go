@@ -70,5 +70,13 @@ func (s *stored) StopSignal(ctx context.Context) (string, error) {
 	return s.saved.StopSignal(ctx)
 }
 
+// Service implements Image.
+func (s *stored) Service(ctx context.Context) (Service, error) {
+	if err := s.readConfiguration(ctx); err != nil {
+		return Service{}, err
+	}
+	return s.saved.Service(ctx)
+}
+
 // Close implements Image.
 func (*stored) Close() error { return nil }

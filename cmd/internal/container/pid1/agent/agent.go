@@ -1,5 +1,5 @@
 // Package agent answers those requests of QEMU's guest agent that Fermata makes: for hooks, and to set the clock.
-// qga/qapi-schema.json in QEMU defines them.
+// qga/qapi-schema.json in QEMU defines them. Package guestagent adds those for the fault kill-process.
 package agent
 
 import (
@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/cmd/internal/container/pid1/process"
+	"fermata/vmm/guestagent"
 )
 
 const (
@@ -35,7 +36,8 @@ const (
 type Config struct {
 	Start func(args []string) (*process.Process, error)
 	// Disks opens the file systems to freeze, in that order. It may return some with an error.
-	Disks func() ([]*os.File, error)
+	Disks   func() ([]*os.File, error)
+	Program Program
 }
 
 // Agent serves one request at a time.
@@ -115,6 +117,20 @@ func (a *Agent) execute(r request) ([]byte, error) {
 		return json.Marshal("thawed")
 	case "guest-fsfreeze-thaw":
 		return fmt.Append(nil, len(a.frozen)), a.thaw()
+	case guestagent.CommandKillable:
+		if err := a.cfg.Program.Killable(); err != nil {
+			return json.Marshal(err.Error())
+		}
+		return json.Marshal("")
+	case guestagent.CommandKill:
+		k, err := a.cfg.Program.Kill(time.Duration(r.Arguments.Time))
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(k)
+	case guestagent.CommandRelease:
+		a.cfg.Program.Release()
+		return []byte("{}"), nil
 	}
 	if a.frozen != nil {
 		return nil, errors.New("the file systems are frozen")

@@ -82,6 +82,12 @@ type Command struct {
 	As       Identity
 	Files    [3]*os.File // nil: /dev/null
 	Terminal Terminal
+	Cgroup   *os.File // its directory; nil: that of this process
+}
+
+// Starter is a Table, or something that starts programs through one.
+type Starter interface {
+	Start(Command) (*Process, error)
 }
 
 // Process is a program that has been started.
@@ -104,6 +110,9 @@ func (t *Table) Start(c Command) (*Process, error) {
 		Setsid:     c.Terminal != Foreground, Setctty: c.Terminal == OwnTerminal, Foreground: c.Terminal == Foreground,
 		Ctty: 1,
 	}}
+	if c.Cgroup != nil {
+		attributes.Sys.UseCgroupFD, attributes.Sys.CgroupFD = true, int(c.Cgroup.Fd())
+	}
 	for _, f := range c.Files {
 		if f == nil {
 			if f, err = os.OpenFile(os.DevNull, os.O_RDWR, 0); err != nil {
@@ -152,6 +161,8 @@ func (id Identity) Find(name string) (string, error) {
 	for _, dir := range filepath.SplitList(id.Getenv("PATH")) {
 		if path := id.abs(filepath.Join(dir, name)); IsProgram(path) {
 			return path, nil
+		} else if _, err := os.Stat(path); errors.Is(err, unix.EIO) { // it may well be there
+			return "", fmt.Errorf("run %s: %w", name, err)
 		}
 	}
 	return "", fmt.Errorf("run %s: it is in no directory of PATH: %w", name, fs.ErrNotExist)

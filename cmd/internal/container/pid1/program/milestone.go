@@ -1,0 +1,34 @@
+package program
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"fermata/internal/atomicfile"
+)
+
+// milestone is what later boots have to know. It is the name of an empty file.
+type milestone string
+
+const (
+	released  milestone = "dependencies-met"
+	completed milestone = "completed"
+)
+
+func (m milestone) isIn(dir string) (bool, error) {
+	_, err := os.Stat(filepath.Join(dir, string(m)))
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+func (m milestone) putIn(dir string) error {
+	if err := atomicfile.Write(filepath.Join(dir, string(m)), nil, atomicfile.Options{Mode: 0o600, Sync: true}); err != nil {
+		return fmt.Errorf("note %q for later boots: %w", m, err)
+	}
+	return nil
+}
