@@ -99,6 +99,7 @@ func (in *Injector) Begin(ctx context.Context, req *api.BeginFaultRequest) (*api
 	if err := e.begin(ctx, req); err != nil {
 		return nil, err
 	}
+	e.awaitLater(ctx)
 	return proto.CloneOf(e.state.Load()), nil
 }
 

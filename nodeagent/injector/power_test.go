@@ -221,7 +221,11 @@ func TestPowerCut_StrikesHoweverShortItIs(t *testing.T) {
 		"for the next": func(*api.FaultState) { r.end(r.inject("pause guests=busy for=1h")) },
 	} {
 		r.diskIO("write 0 4k")
+		asked := time.Now()
 		cut := r.inject("power-cut guests=busy for=1ms")
+		if cut.GetHits() == 0 && time.Since(asked) < 5*time.Second { // after which the node answers in any case
+			t.Errorf("the answer %v precedes the cut", cut)
+		}
 		ends(cut)
 		if cut = r.now(cut); cut.GetHits() != 1 || cut.GetLostWrites() != 1 || len(cut.GetFailures()) > 0 {
 			t.Errorf("a cut that ends %s: %v, want a lost write", name, cut)

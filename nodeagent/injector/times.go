@@ -1,11 +1,13 @@
 package injector
 
 import (
+	"context"
 	"slices"
 	"time"
 
 	"fermata/nodeagent/fencer"
 	"fermata/nodeagent/sentry"
+	"fermata/protocol/wait"
 )
 
 // A fault's times count from the arrival of its request. But a busy node may need longer to begin a fault of guests
@@ -48,4 +50,20 @@ func (e *entry) due() bool {
 	}
 	guarded := e.left() > 0 || e.begun > 0 && fencer.Now() < e.deadline()+overtime
 	return guarded && e.until(e.arrived, e.fault.GetAfterMs()) == 0
+}
+
+// answerBy is how long after its arrival the answer to a request may be kept back. The coordinator waits for 9 s.
+const answerBy = 5 * time.Second
+
+// awaitLater waits for a second part that follows the first at once. Callers take a guest for down when they have the
+// answer: if they ended its connections before the power has failed, its programs could tidy up.
+func (e *entry) awaitLater(ctx context.Context) {
+	if e.fault.GetAfterMs() > 0 || !e.due() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, e.arrived+answerBy-fencer.Now())
+	defer cancel()
+	_ = wait.Backoff(ctx, time.Millisecond, 5*time.Millisecond, func() (bool, error) { // the watch goes on in any case
+		return e.state.Load().GetHits() > 0 || e.hasEnded() || e.failed.Load() != nil, nil
+	})
 }

@@ -193,9 +193,9 @@ func meetsAFlushInFlight(v *victim) {
 	ctx, disks := v.t.Context(), v.Disks()
 	for _, own := range []bool{true, false} {
 		b := v.begin(disk.Fault{Effect: disk.Watch})
-		v.io("write -P 12 1M 4k", "flush")
 		mark, err := disks.MarkPower(ctx, "data")
 		must(v.t, err)
+		v.io("write -P 12 1M 4k", "flush")
 		must(v.t, disks.AroundStop(ctx, func() error {
 			if own {
 				v.io("aio_flush")
