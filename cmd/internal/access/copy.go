@@ -49,6 +49,8 @@ type CopyOptions struct {
 	// Notes, if set, names a directory for this guest alone, in which CopyIn notes how far it has got with large files.
 	// A later copy with the same directory goes on from there, unless the source has changed. Errors leave the parts.
 	Notes string
+	// Flush makes CopyIn wait until the copy is on the guest's disks, unless that lacks the command sync.
+	Flush bool
 }
 
 // CopyIn copies files and directories of this machine to the guest. Like cp -r, it puts them into the directory to if
@@ -65,7 +67,10 @@ func (c *copier) copyIn(ctx context.Context, g inGuest, from []string, to string
 	if err := c.plan(ctx, named(from...), resolve(to)); err != nil {
 		return err
 	}
-	return c.write(ctx)
+	if err := c.write(ctx); err != nil || !o.Flush {
+		return err
+	}
+	return g.flush(ctx, c.entries)
 }
 
 // CheckSources returns the error that CopyIn would return for a missing source, without waiting for a login.

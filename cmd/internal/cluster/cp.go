@@ -41,7 +41,9 @@ A file gets its name only when it is complete, and keeps its permissions, its
 time and its holes. Of a growing file, you get a beginning. A new directory
 keeps its permissions, except that only its owner may write. Symbolic links
 inside directories are copied as links, and hard links as separate files.
-Patterns match as in a shell, so * does not match names that begin with a dot.`,
+Patterns match as in a shell, so * does not match names that begin with a dot.
+The copy is flushed to the disk, so that it survives a crash. For that, a guest
+needs the command sync.`,
 		Example: `  fermata cp ./solver sim:/opt/
   fermata cp 'sim/g1:/scratch/*.h5' results/
   fermata cp sim:/var/log/solver.log logs`,
@@ -152,7 +154,7 @@ func (p copyPlan) with(ctx context.Context, conn *remote.Conn, g access.Guest, s
 	}
 	defer func() { _ = s.Close() }()
 	if !p.out {
-		copied, err := s.CopyIn(ctx, p.from, p.to, access.CopyOptions{Progress: show})
+		copied, err := s.CopyIn(ctx, p.from, p.to, access.CopyOptions{Progress: show, Flush: true})
 		if fault.ClassOf(err) == fault.NoSpace {
 			err = fault.WithHint(err, access.LargerDisk)
 		}
