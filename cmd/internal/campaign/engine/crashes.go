@@ -28,6 +28,11 @@ type CrashLimits struct {
 	FailFast bool
 }
 
+// expected estimates the number of all states, if the instants so far have so many, and further ones are like them.
+func (l CrashLimits) expected(states, instants, further int) int {
+	return min(states+states*further/instants, l.States)
+}
+
 // Crashes runs each plan that has one power cut until the power fails, and stops the cluster there. It then gives the
 // guest's disks one crash state after the other, takes a checkpoint, and checks that on a branch. An instant that was
 // interrupted cannot be had again, so its plan is run anew.
@@ -38,8 +43,8 @@ func (e *Engine) Crashes(ctx context.Context, limits CrashLimits) error {
 	if err != nil {
 		return err
 	}
-	if state.Finished && (len(c.plans(done)) == 0 || c.over()) {
-		return nil
+	if c.over() || state.Finished && len(c.plans(done)) == 0 {
+		return errors.Join(c.tidy(ctx, kept), c.conclude())
 	}
 	if err := e.Prepare(ctx); err != nil {
 		return err
@@ -58,12 +63,22 @@ func (e *Engine) Crashes(ctx context.Context, limits CrashLimits) error {
 	}
 	l, plans := e.lane(), c.plans(done)
 	for i := 0; i < len(plans) && !c.over(); i++ {
+		c.further = len(plans) - i - 1
 		if err := c.instant(ctx, l, plans[i]); err != nil {
 			return resumable(err)
 		}
 	}
-	state.Finished = true
-	return e.Results.Save()
+	return c.conclude()
+}
+
+// conclude notes whether the limits have left a state or a plan unchecked.
+func (c *crashes) conclude() error {
+	done, _, err := (&crashes{Engine: c.Engine}).recall()
+	if err != nil {
+		return err
+	}
+	c.Results.State.Finished = len(c.plans(done)) == 0
+	return c.Results.Save()
 }
 
 // crashes is a call of Crashes.
@@ -72,6 +87,7 @@ type crashes struct {
 	limits   CrashLimits
 	checked  int // states
 	controls int // trials
+	further  int // plans after the present one
 	failed   bool
 }
 
@@ -142,7 +158,7 @@ func (c *crashes) instant(ctx context.Context, l *lane, p scenario.Plan) (err er
 	}
 	if in.cut.Verdict != outcome.Pass {
 		c.failed = c.failed || in.cut.Verdict == outcome.Fail
-		c.Observer.Ended(in.cut, c.checked, c.limits.States)
+		c.Observer.Ended(in.cut, c.checked, 0)
 		return c.store(in.cut)
 	}
 	state.Instants = append(state.Instants,
@@ -164,6 +180,7 @@ type instant struct {
 	cut           outcome.Trial // that has led there
 	at            trial.Instant
 	seen          map[string]outcome.Trial // by the lost writes
+	expected      int                      // states of the whole call; 0: unknown
 }
 
 // reach runs a plan until its power cut. That trial is stored only if it has not passed, and so takes no number if it
@@ -185,9 +202,15 @@ func (in *instant) reach(ctx context.Context, p scenario.Plan) (err error) {
 
 // checkAll checks the chosen states as far as the limits allow, and narrows the smallest failure down.
 func (in *instant) checkAll(ctx context.Context, result *outcome.Instant) error {
-	states := search.CrashStates(len(in.at.Writes), in.Results.State.Inputs.Subsets, in.cut.Seed)
+	var disks []int
+	for _, writes := range byDisk(in.at.Writes) {
+		disks = append(disks, len(writes))
+	}
+	states, whole := search.CrashStates(disks, in.Results.State.Inputs.Subsets, in.cut.Seed)
+	in.expected = in.limits.expected(in.checked+len(states), in.number, in.further)
 	states = search.Spread(states, len(in.at.Writes), in.limits.States-in.checked)
-	in.Observer.Doing(fmt.Sprintf("checking %d crash states of %d unflushed writes", len(states), len(in.at.Writes)))
+	in.Observer.Doing(fmt.Sprintf("checking %d crash states of %d unflushed writes",
+		min(len(states), in.limits.States-in.checked), len(in.at.Writes)))
 	var smallest []int
 	var check string
 	for ; len(states) > 0 && !in.over(); states = states[1:] {
@@ -200,9 +223,10 @@ func (in *instant) checkAll(ctx context.Context, result *outcome.Instant) error 
 		}
 	}
 	if check == "" {
-		result.Whole = len(states) == 0
+		result.Whole = whole && len(states) == 0
 		return nil
 	}
+	in.expected = 0
 	in.Observer.Doing("looking for the smallest set of lost writes")
 	smallest, err := search.Shrink(smallest, func(int) []int { return nil }, func(lost []int) (bool, error) {
 		t, err := in.check(ctx, lost)
@@ -216,7 +240,9 @@ func (in *instant) checkAll(ctx context.Context, result *outcome.Instant) error 
 	for _, write := range smallest {
 		breach.Writes = append(breach.Writes, in.at.Writes[write-1])
 	}
-	result.Whole, result.Smallest = len(states) == 0, breach
+	breach.Checkpoint = in.seen[lost].Crash.Checkpoint
+	in.nameFiles(ctx, breach, in.at.Guest)
+	result.Whole, result.Smallest = whole && len(states) == 0, breach
 	return nil
 }
 
@@ -235,7 +261,7 @@ func (in *instant) check(ctx context.Context, writes []int) (outcome.Trial, erro
 	if err != nil {
 		return outcome.Trial{}, attempt("lose writes "+lost, err)
 	}
-	state := outcome.CrashState{Instant: in.number, Lost: lost}
+	state := outcome.CrashState{Instant: in.number, Lost: lost, Typed: in.at.Typed}
 	if state.Checkpoint, err = in.still.Checkpoint(ctx, stateLabel+"of instant "+fmt.Sprint(in.number)); err != nil {
 		return outcome.Trial{}, attempt("checkpoint "+in.still.Cluster, err)
 	}
@@ -262,7 +288,7 @@ func (in *instant) check(ctx context.Context, writes []int) (outcome.Trial, erro
 		return t, err
 	}
 	in.seen[lost], in.checked = t, in.checked+1
-	if in.Observer.Ended(t, in.checked, max(in.checked, in.limits.States)); t.Verdict == outcome.Pass {
+	if in.Observer.Ended(t, in.checked, in.expected); t.Verdict == outcome.Pass {
 		err = deleteCheckpoint(ctx, in.Operator, state.Checkpoint)
 	}
 	return t, err

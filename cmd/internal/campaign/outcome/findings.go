@@ -2,14 +2,9 @@ package outcome
 
 import (
 	"fmt"
-	"slices"
-	"strings"
 
 	"fermata/internal/plural"
 )
-
-// mostWrites limits the writes that a sentence lists.
-const mostWrites = 8
 
 // Findings returns sentences about what the verdicts of a campaign rest on.
 func (c Campaign) Findings() (all []string) {
@@ -46,30 +41,5 @@ func (c Campaign) Findings() (all []string) {
 	if c.Barren {
 		say(`No trial has reached a new state; look at the patterns and probes of "explore".`)
 	}
-	if len(c.Crashes) > 0 && !slices.ContainsFunc(c.Crashes, func(in Instant) bool { return in.Unflushed > 0 }) {
-		say("No instant has had an unflushed write, so only the loss of memory was checked.")
-	}
-	for _, in := range c.Crashes {
-		if b := in.Smallest; b != nil {
-			say(`Instant %d, trial %d: check "%s" fails if %s loses %s.`, in.Number, b.Trial, b.Check, in.Guest, b.loss())
-		}
-		if !in.Whole {
-			say("Instant %d has further states, which were not checked.", in.Number)
-		}
-	}
-	return all
-}
-
-func (b Breach) loss() string {
-	if len(b.Writes) == 0 {
-		return "only its memory, and no write of a disk"
-	}
-	var parts []string
-	for _, w := range b.Writes[:min(len(b.Writes), mostWrites)] {
-		parts = append(parts, fmt.Sprintf("write %d (%d bytes at %#x of disk %s)", w.Number, w.Bytes, w.OffsetBytes, w.Disk))
-	}
-	if len(b.Writes) > mostWrites {
-		parts = append(parts, "others; in all, "+b.Lost)
-	}
-	return strings.Join(parts, " and ")
+	return append(all, c.crashFindings()...)
 }

@@ -44,9 +44,9 @@ type Campaign struct {
 	Retried    int `json:"retried,omitempty"`     // inconclusive trials that were left out, to be run again
 }
 
-// Verdict is that of the trials, but no pass if they leave Gaps.
+// Verdict is that of the trials, but no pass if they leave Gaps, or crash states unchecked.
 func (c Campaign) Verdict() Verdict {
-	if v := c.Tally.Verdict(); v != Pass || len(c.Gaps()) == 0 {
+	if v := c.Tally.Verdict(); v != Pass || len(c.Gaps()) == 0 && !c.LacksStates() {
 		return v
 	}
 	return Inconclusive

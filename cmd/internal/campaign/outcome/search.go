@@ -52,10 +52,12 @@ type Twig struct {
 
 // Write is one that a guest had not flushed when its power failed.
 type Write struct {
-	Number      int    `json:"number"` // from 1, oldest first
+	Number      int    `json:"number"` // from 1, disk by disk, and there oldest first
 	Disk        string `json:"disk"`
 	OffsetBytes uint64 `json:"offset_bytes"`
 	Bytes       uint64 `json:"bytes"`
+
+	Files []string `json:"files,omitempty"` // to which its blocks belong, if it is part of a Breach
 }
 
 // CrashState is one content that a guest's disks may have after a power cut.
@@ -63,6 +65,8 @@ type CrashState struct {
 	Instant    int    `json:"instant"`              // see Instant.Number
 	Lost       string `json:"lost"`                 // the numbers of the writes, such as "2,5-9" or "none"
 	Checkpoint string `json:"checkpoint,omitempty"` // of the state; it is deleted if the trial has passed
+
+	Typed []string `json:"typed,omitempty"` // the other guests in which a typed load may go on
 }
 
 // Instant is a power cut whose crash states are checked.
@@ -83,4 +87,13 @@ type Breach struct {
 	Check  string  `json:"check"`
 	Lost   string  `json:"lost"` // as in CrashState
 	Writes []Write `json:"writes"`
+
+	Checkpoint string       `json:"checkpoint,omitempty"` // of its state
+	Unnamed    []UnreadDisk `json:"unnamed,omitempty"`
+}
+
+// UnreadDisk is one on which the files of lost writes are unknown.
+type UnreadDisk struct {
+	Disk   string `json:"disk"`
+	Reason string `json:"reason"`
 }

@@ -68,6 +68,9 @@ func JUnit(w io.Writer, c outcome.Campaign, trials Trials) error {
 	if !c.Complete {
 		rest := testCase{Name: "remaining trials", Class: text.Shown(c.Name), Time: seconds(0)}
 		rest.Skipped = &finding{Message: "the campaign is not complete"}
+		if c.LacksStates() {
+			rest.Name = "remaining crash states"
+		}
 		if err := enc.Encode(rest); err != nil {
 			return err
 		}

@@ -49,7 +49,7 @@ func TestFrontier_TellsOrdersApartButPrefersWhatLeadsOn(t *testing.T) {
 
 func TestCrashStates_HasEachPrefixAndDistinctSubsets(t *testing.T) {
 	for _, tc := range []struct{ writes, subsets, want int }{{0, 5, 1}, {1, 5, 2}, {3, 99, 8}, {3, 0, 4}, {40, 9, 50}} {
-		states, distinct := search.CrashStates(tc.writes, tc.subsets, 1), map[string]bool{}
+		states, distinct := ofOneDisk(tc.writes, tc.subsets, 1), map[string]bool{}
 		for i, lost := range states {
 			if distinct[fmt.Sprint(lost)] = true; i <= tc.writes && (len(lost) != i || i > 0 && lost[0] != tc.writes-i+1) {
 				t.Errorf("%+v: state %d loses %v, want the last %[2]d", tc, i, lost)
@@ -59,7 +59,7 @@ func TestCrashStates_HasEachPrefixAndDistinctSubsets(t *testing.T) {
 			t.Errorf("%+v: %d states, %d of them distinct", tc, len(states), len(distinct))
 		}
 	}
-	if fmt.Sprint(search.CrashStates(9, 9, 1)) == fmt.Sprint(search.CrashStates(9, 9, 2)) {
+	if fmt.Sprint(ofOneDisk(9, 9, 1)) == fmt.Sprint(ofOneDisk(9, 9, 2)) {
 		t.Error("the seed does not matter")
 	}
 }
@@ -67,11 +67,41 @@ func TestCrashStates_HasEachPrefixAndDistinctSubsets(t *testing.T) {
 func TestSpread_BeginsWithBothExtremes(t *testing.T) {
 	for limit, want := range map[int]string{1: "[6 0 1 2 3 4 5]", 4: "[6 0 2 4 1 3 5]", 7: "[0 1 2 3 4 5 6]"} {
 		var lost []int
-		for _, state := range search.Spread(search.CrashStates(6, 0, 1), 6, limit) {
+		for _, state := range search.Spread(ofOneDisk(6, 0, 1), 6, limit) {
 			lost = append(lost, len(state))
 		}
 		if fmt.Sprint(lost) != want {
 			t.Errorf("with a limit of %d, the states lose %v writes, want %s", limit, lost, want)
 		}
+	}
+}
+
+func ofOneDisk(writes, subsets int, seed uint64) [][]int {
+	states, _ := search.CrashStates([]int{writes}, subsets, seed)
+	return states
+}
+
+func TestCrashStates_HasThePrefixesOfEachOrderInTime(t *testing.T) {
+	states, whole := search.CrashStates([]int{2, 1, 3}, 0, 1)
+	if len(states) != 3*2*4 || !whole {
+		t.Errorf("%d states, whole: %t", len(states), whole)
+	}
+	var follow func(left ...[]int) // the writes that are still to come, by disk
+	follow = func(left ...[]int) {
+		if !slices.ContainsFunc(states, func(lost []int) bool { return slices.Equal(lost, slices.Concat(left...)) }) {
+			t.Fatalf("no state loses %v", left)
+		}
+		for disk, writes := range left {
+			if next := slices.Clone(left); len(writes) > 0 {
+				next[disk] = writes[1:]
+				follow(next...)
+			}
+		}
+	}
+	follow([]int{1, 2}, []int{3}, []int{4, 5, 6})
+
+	states, whole = search.CrashStates(slices.Repeat([]int{1}, 70), 5, 1)
+	if states = search.Spread(states, 70, 2); whole || len(states[0]) != 70 || len(states[1]) != 0 {
+		t.Errorf("of too many states, the first are %v; whole: %t", states[:2], whole)
 	}
 }

@@ -21,6 +21,7 @@ import (
 type Instant struct {
 	Guest  string
 	Writes []outcome.Write // that it has not flushed
+	Typed  []string        // see outcome.CrashState
 }
 
 // instantDir returns the directory with the files that a load has left at an instant, and the consoles until then.
@@ -33,6 +34,7 @@ func instantDir(root string, instant int) string {
 // any case, the caller must clear the faults.
 func UntilCut(number int, at *Instant) Way {
 	return func(ctx context.Context, s Stage, o Order) (outcome.Trial, error) {
+		s.File = withMarkedLoad(s.File)
 		return conduct(ctx, s, o, func(c *course) error {
 			strikes, begun := c.open(ctx, o.Plan.Faults)
 			cut := strikes[slices.IndexFunc(strikes, func(s *strike) bool { return s.Fault.GetKind() == injection.PowerCut })]
@@ -40,11 +42,13 @@ func UntilCut(number int, at *Instant) Way {
 			defer halt()
 			cut.Fault.ForMs, cut.Fault.KeepWrites = forever, true
 			var failure error
-			cut.then = func() {
-				failure = c.standStill(ctx, cut, at)
-				halt()
-			}
+			var awake []string
+			cut.then = func() { awake, failure = c.standStill(ctx, cut, at, halt) }
 			c.disturb(running, begun, strikes, func() { c.load(running, begun, false) })
+			if cut.id != "" && failure == nil {
+				at.Typed = c.endLoad(ctx, at.Guest)
+				_, failure = c.pause(ctx, awake)
+			}
 			all, err := c.Operator.ListInjections(ctx, &api.ListInjectionsRequest{Cluster: c.Cluster})
 			for _, s := range strikes {
 				if s.id != "" {
@@ -65,41 +69,51 @@ func UntilCut(number int, at *Instant) Way {
 	}
 }
 
-// standStill pauses the other guests as soon as the power has failed, and ends all other faults.
-func (c *course) standStill(ctx context.Context, cut *strike, at *Instant) error {
+// standStill pauses the other guests as soon as the power has failed, halts the load, and ends all other faults. It
+// returns the guests that still run, because the load has to be ended there.
+func (c *course) standStill(ctx context.Context, cut *strike, at *Instant, halt func()) (awake []string, _ error) {
+	defer halt()
 	if len(cut.report.Guests) != 1 {
-		return errors.New("crash states need a power cut of one guest")
+		return nil, errors.New("crash states need a power cut of one guest")
 	}
 	at.Guest = cut.report.Guests[0]
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
-	keep := []string{cut.id}
-	pause := func(guests []string) (refused []string, err error) {
-		made := each(guests, func(guest string) *api.Injection {
-			f := &api.Fault{Kind: injection.Pause, Guests: []string{guest}, ForMs: forever}
-			in, err := c.Operator.Inject(ctx, &api.InjectRequest{Cluster: c.Cluster, Fault: f})
-			if err != nil {
-				return &api.Injection{Failures: []string{err.Error()}}
-			}
-			return in
-		})
-		for i, in := range made {
-			if keep = append(keep, in.GetId()); in.GetId() == "" {
-				refused, err = append(refused, guests[i]), fmt.Errorf("pause %s: %s", guests[i], in.GetFailures()[0])
-			}
-		}
-		return refused, err
-	}
-	held, _ := pause(slices.DeleteFunc(slices.Clone(c.Guests), func(guest string) bool { // by other faults
-		return guest == at.Guest || c.before[guest].GetState() == api.GuestState_GUEST_STATE_DEAD
-	}))
 	others, err := c.awaitCut(ctx, cut.id, at)
-	if others = slices.DeleteFunc(others, func(id string) bool { return slices.Contains(keep, id) }); len(others) > 0 {
+	halt()
+	var idle []string
+	for _, guest := range c.Guests {
+		switch {
+		case guest == at.Guest || c.before[guest].GetState() == api.GuestState_GUEST_STATE_DEAD:
+		case c.mayRunLoad(guest):
+			awake = append(awake, guest)
+		default:
+			idle = append(idle, guest)
+		}
+	}
+	held, _ := c.pause(ctx, idle) // by other faults
+	if others = slices.DeleteFunc(others, func(id string) bool { return id == cut.id }); len(others) > 0 {
 		_, stuck := c.Operator.ClearInjections(ctx, &api.ClearInjectionsRequest{Cluster: c.Cluster, Ids: others})
 		err = errors.Join(err, stuck)
 	}
-	_, running := pause(held)
-	return errors.Join(err, running)
+	_, running := c.pause(ctx, held)
+	return awake, errors.Join(err, running)
+}
+
+// pause pauses guests until the faults are cleared, and returns those that it could not.
+func (c *course) pause(ctx context.Context, guests []string) (refused []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, callTime)
+	defer cancel()
+	for i, refusal := range each(guests, func(guest string) error {
+		f := &api.Fault{Kind: injection.Pause, Guests: []string{guest}, ForMs: forever}
+		_, err := c.Operator.Inject(ctx, &api.InjectRequest{Cluster: c.Cluster, Fault: f})
+		return err
+	}) {
+		if refusal != nil {
+			refused, err = append(refused, guests[i]), fmt.Errorf("pause %s: %w", guests[i], refusal)
+		}
+	}
+	return refused, err
 }
 
 // awaitCut waits until a power cut has struck, and returns the IDs of all active faults.
@@ -138,7 +152,9 @@ func (c *course) saveInstant(ctx context.Context, dir string) (err error) {
 // Commands on the host find the files of its instant in the subdirectory "instant".
 func InState(state outcome.CrashState, faults []outcome.Fault) Way {
 	return func(ctx context.Context, s Stage, o Order) (outcome.Trial, error) {
+		var apart bool
 		t, err := conduct(ctx, s, o, func(c *course) error {
+			apart = c.cutOff(ctx, state.Typed)
 			files := filepath.Join("..", filepath.Base(instantDir(o.Root, state.Instant)))
 			if err := os.Symlink(files, filepath.Join(c.dir, "instant")); err != nil {
 				return err
@@ -150,7 +166,9 @@ func InState(state outcome.CrashState, faults []outcome.Fault) Way {
 			c.check(ctx, c.File.Checks)
 			return nil
 		})
-		t.Crash = &state
+		if t.Crash = &state; apart && t.Reason != "" {
+			t.Reason += " (" + strings.Join(state.Typed, ", ") + " had a typed load, and was cut off)"
+		}
 		return t, err
 	}
 }

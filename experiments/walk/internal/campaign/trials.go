@@ -88,9 +88,11 @@ func (c Campaign) JudgeEnd(trials []Trial, status int) error {
 	case c.Doomed: // narrowing a failure down takes further ones
 		most = len(trials)
 	}
+	// Only if the states do not suffice does the first one lose a write.
+	remain := len(trials) == CrashStates && trials[0].Crash != nil && trials[0].Crash.Lost != "none"
 	if has(Fail) {
 		want = StatusFailed
-	} else if has(Inconclusive) {
+	} else if has(Inconclusive) || remain {
 		want = StatusInconclusive
 	}
 	if len(trials) < least || len(trials) > most || status != want {
