@@ -6,6 +6,7 @@
 //	suite      what a run of a user's tests has shown
 //	verdict    what a trial has shown, without I/O
 //	search     shrinking, bisection, rare states and crash states, without I/O
+//	blockowner the files to which lost writes belong
 //	origin     the files and images to which results belong
 //	outcome    what trials have found
 //	results    the directory that keeps it

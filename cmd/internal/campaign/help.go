@@ -147,17 +147,27 @@ const crashesHelp = `Check what a power cut may leave on the disks of a guest. T
 "fermata campaign run". Each plan with one power-cut of one guest runs until the
 power fails, and all guests stop at that instant. Other plans are ignored.
 
-Then each prefix of the guest's unflushed writes, and --subsets other subsets
-from the seed, become a state. Each is booted on a branch, healed and checked,
-without the load. On the host, $FERMATA_TRIAL_DIR/instant has the load's files,
-and the consoles until the cut. If a state fails, the command searches for the
-smallest set of lost writes that breaks the same check. If --states does not
-suffice, the state that loses all comes first, and the others are spread evenly.
+Then each combination of prefixes of its disks' unflushed writes, and --subsets
+other subsets from the seed, become a state. Each is booted on a branch, healed
+and checked, without the load: what "run" has started is killed, and another
+guest with a typed load is cut off. If a step needs that guest, no state passes.
+On the host, $FERMATA_TRIAL_DIR/instant has the load's files, and the consoles
+until the cut. If a state fails, the command searches for the smallest set of
+lost writes that breaks the same check, and names their files on ext4.
+
+Writes in the guest's page cache are always lost, and Linux keeps them there for
+30 s. To hurry them to the disk, run this as root in "setup":
+
+  echo 1 >/proc/sys/vm/dirty_expire_centisecs
+  echo 10 >/proc/sys/vm/dirty_writeback_centisecs
+
+If --states does not suffice, the state that loses all comes first, and the
+others are spread evenly. While states or plans remain, the exit status is 21
+instead of 0; a larger --states continues.
 
 Each state is a trial. One that does not pass keeps its checkpoint, for
-"fermata campaign repeat". An instant may have 1024 unflushed writes. Writes in
-the guest's page cache are always lost. Results and the exit status are as for
-"run". After Ctrl-C, the same command begins the last instant again.`
+"fermata campaign repeat". An instant may have 1024 unflushed writes. Results
+are as for "run". After Ctrl-C, the same command begins the last instant again.`
 
 const repeatHelp = `Run the plan of a trial again, from the same checkpoint and with the same seed.
 DIRECTORY has the results, and with them the file as it was. The new trials are
