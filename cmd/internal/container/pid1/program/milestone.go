@@ -27,7 +27,7 @@ func (m milestone) isIn(dir string) (bool, error) {
 }
 
 func (m milestone) putIn(dir string) error {
-	if err := atomicfile.Write(filepath.Join(dir, string(m)), nil, atomicfile.Options{Mode: 0o600, Sync: true}); err != nil {
+	if err := errors.Join(os.WriteFile(filepath.Join(dir, string(m)), nil, 0o600), atomicfile.SyncDir(dir)); err != nil {
 		return fmt.Errorf("note %q for later boots: %w", m, err)
 	}
 	return nil
