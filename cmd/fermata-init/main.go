@@ -20,7 +20,9 @@ import (
 	"fermata/cmd/internal/container/pid1/process"
 	"fermata/cmd/internal/container/pid1/sshclient"
 	"fermata/cmd/internal/container/pid1/sshd"
+	"fermata/cmd/internal/container/pid1/testimony"
 	"fermata/cmd/internal/container/pid1/ulimit"
+	"fermata/cmd/internal/container/pid1/witness"
 	"fermata/cmd/internal/container/plan"
 	"fermata/cmd/internal/share"
 	"fermata/cmd/internal/share/guest"
@@ -58,6 +60,7 @@ var subcommands = map[string]entry{
 	srun.NodeArgument:         {run: plain(srun.Node)},
 	srun.RankArgument:         {run: plain(srun.Rank)},
 	sshd.FilesArgument:        {run: plain(func([]string) error { return sshd.ServeFiles() })},
+	testimony.TalkArgument:    {run: plain(witness.Talk)},
 }
 
 func main() {

@@ -4,6 +4,7 @@
 //	engine     the campaign's clusters, and the order of its trials
 //	trial      one trial on a running cluster
 //	suite      what a run of a user's tests has shown
+//	harness    the test commands and assertions of a harness for Antithesis
 //	verdict    what a trial has shown, without I/O
 //	search     shrinking, bisection, rare states and crash states, without I/O
 //	blockowner the files to which lost writes belong

@@ -36,6 +36,8 @@ injects the faults of a plan, heals, and checks. Its file is YAML:
   may-end: g2          # guests that may crash, reboot or power off
   depends: [lib/*.py]  # further files or directories that results belong to
   explore: {patterns: ['now (\w+)']}  # see "fermata campaign explore --help"
+  antithesis: true     # the images' test commands and assertions are load and
+                       # checks; or {template: NAME, parallel: 3, timeout: 5m}
   seed: 1
   repeat: 1            # trials of each plan
   confirm: 2           # further trials of a plan that has failed

@@ -4,12 +4,14 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"fermata/cmd/internal/container/bound"
 	"fermata/cmd/internal/container/cache"
 	"fermata/cmd/internal/container/initramfs"
 	"fermata/cmd/internal/container/kernel"
+	"fermata/cmd/internal/container/pid1/testimony"
 	"fermata/cmd/internal/container/plan"
 	"fermata/cmd/internal/container/site"
 	"fermata/coordinator/spec"
@@ -153,7 +155,7 @@ func (r *resolver) build(ctx context.Context, g *spec.Guest, image cache.Entry,
 	}
 	content := initramfs.Content{Programs: r.programs, Plan: p, ChangesBytes: g.Container.DiskBytes}
 	var wishes []string
-	if use.HasCommand() {
+	if use.HasCommand() || slices.Contains(g.Container.Env, testimony.DirVariable) {
 		wishes = []string{kernel.ForShares}
 	}
 	if use == plan.Service || p.Restart.AfterFailure {

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"fermata/cmd/internal/campaign/harness"
 	"fermata/cmd/internal/campaign/origin"
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/results"
@@ -124,6 +125,9 @@ func (e *Engine) boot(ctx context.Context) error {
 	}
 	e.Observer.Doing("reading the guests' files")
 	marks := origin.OfGuests(ctx, e.Operator, s)
+	if e.File.Antithesis != nil {
+		harness.Equip(s)
+	}
 	if s.HasContainers() {
 		e.Observer.Doing("converting the images of the containers")
 		kernels, err := e.Resolve(ctx, s)

@@ -147,6 +147,11 @@ func (x *exploration) draw() (*explored, scenario.Plan) {
 	for random := rand.New(rand.NewPCG(x.File.Seed, uint64(number))); ; {
 		from := x.states[x.frontier.Draw(random)]
 		plan := x.File.Step(number, x.Results.State.Guests, PlanOf(from.Trial).Faults, from.tried)
+		if x.File.Antithesis != nil { // the seed chooses the test commands, so each path has its own
+			if plan.Seed = from.Seed; from.Number == 0 {
+				plan.Seed = x.File.Plan(number, x.Results.State.Guests).Seed
+			}
+		}
 		if from.tried[scenario.Shape(plan.Faults[len(from.Faults):])] < 2 || !x.frontier.Exhaust(from.Number) {
 			return from, plan
 		}

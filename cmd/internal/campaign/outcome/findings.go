@@ -38,6 +38,7 @@ func (c Campaign) Findings() (all []string) {
 			say(`"%s" was shown in %s.`, s.Pattern, plural.Count(s.Trials, "trial"))
 		}
 	}
+	all = append(all, c.Goals.findings()...)
 	if c.Barren {
 		say(`No trial has reached a new state; look at the patterns and probes of "explore".`)
 	}

@@ -36,6 +36,7 @@ type Campaign struct {
 	Loads     []LoadTally `json:"loads,omitempty"`
 	PowerCuts PowerCuts   `json:"power_cuts,omitzero"`
 	Sometimes []Sighting  `json:"sometimes,omitempty"`
+	Goals     Goals       `json:"goals,omitempty"`
 	Tree      []Twig      `json:"tree,omitempty"`    // of an exploration; each twig is followed by those that grow from it
 	Crashes   []Instant   `json:"crashes,omitempty"` // whose states were checked
 	Barren    bool        `json:"barren,omitempty"`  // it is an exploration without any new state
@@ -56,6 +57,9 @@ func (c Campaign) Verdict() Verdict {
 func (c Campaign) Gaps() (gaps []string) {
 	for _, pattern := range c.Unseen() {
 		gaps = append(gaps, "sometimes: "+pattern)
+	}
+	if c.Complete {
+		gaps = append(gaps, c.Goals.Missed()...)
 	}
 	if c.Barren {
 		gaps = append(gaps, "a new state")
@@ -137,6 +141,8 @@ type Trial struct {
 	Shown []string    `json:"shown,omitempty"` // the patterns of "sometimes" that a console has shown
 	Step  *Step       `json:"step,omitempty"`  // it belongs to an exploration
 	Crash *CrashState `json:"crash,omitempty"` // it has checked this state
+
+	Goals map[string]bool `json:"goals,omitempty"` // all that it knows of, and whether it has had each
 
 	// Unproven has the loads that must run without faults before it can pass. Rejudge brings that and the verdict up to
 	// date, given such runs by name. Stored trials have neither.

@@ -18,6 +18,7 @@ type findings struct {
 	cuts      outcome.PowerCuts
 	late      int // faults
 	sometimes []outcome.Sighting
+	goals     outcome.Goals
 	instants  []outcome.Instant
 
 	twigs  map[int][]outcome.Twig // by the trial from which they grow
@@ -33,7 +34,7 @@ type state struct {
 
 func newFindings(f *scenario.File, s State) *findings {
 	found := &findings{
-		control: f.ControlPlan(), instants: slices.Clone(s.Instants),
+		control: f.ControlPlan(), instants: slices.Clone(s.Instants), goals: outcome.Goals{},
 		twigs: map[int][]outcome.Twig{}, states: map[int]state{0: {signature: s.Signature}}, tried: map[int]int{},
 	}
 	for _, pattern := range f.Sometimes {
@@ -58,6 +59,7 @@ func (f *findings) add(t outcome.Trial) {
 			f.sometimes[i].Trials++
 		}
 	}
+	f.goals.Count(t, t.Plan == f.control)
 	own := t.Faults
 	switch {
 	case t.Step != nil:

@@ -60,6 +60,7 @@ func (d *Dir) Summary(f *scenario.File, after int) (outcome.Campaign, error) {
 	if after == 0 { // the rest concerns the campaign as a whole
 		c.Control, c.Sometimes, c.Tree, c.Crashes = plans[f.ControlPlan()], found.sometimes, found.tree(), found.instants
 		c.Retried = len(d.State.Retried)
+		c.Goals = found.goals
 		c.Barren = d.State.Inputs.Mode == Explore && c.Complete && len(c.Tree) == 0 && f.Explore.Depth > 1
 	}
 	return c, nil

@@ -46,7 +46,7 @@ func (p *parser) explore(of entry, probes map[string]Step) Explore {
 // CheckExplorable reports what a runnable file lacks for an exploration.
 func (f *File) CheckExplorable() error {
 	r := reader{file: f.Path}
-	if len(f.Explore.Patterns)+len(f.Explore.Probes) == 0 {
+	if len(f.Explore.Patterns)+len(f.Explore.Probes) == 0 && f.Antithesis == nil {
 		r.problem(1, `an exploration needs "explore" with "patterns" or "probes", to tell states apart`)
 	}
 	if f.Draw.Plans == 0 {
@@ -139,6 +139,9 @@ func (f *File) CheckCrashes() error {
 		if s.OnlyForbids() && f.IsProbed(&s.In) {
 			r.problem(s.Line, "check %q also looks at guests that stand still, so it cannot use a probe", s.Name)
 		}
+	}
+	if f.Antithesis != nil {
+		r.problem(1, `crash states cannot be combined with "antithesis"`)
 	}
 	if !cuts {
 		r.problem(1, "crash states need a plan with a power-cut")

@@ -85,6 +85,8 @@ type File struct {
 	Depends   []string         // patterns of the names of further files to which the results belong
 	Explore   Explore
 
+	Antithesis *Antithesis // nil: the images have no harness to run
+
 	Draw            Draw
 	Seed            uint64
 	Repeat, Confirm int // trials of each plan, and further ones if it has failed
@@ -119,7 +121,7 @@ func parse(src Source, known services) (*File, error) {
 		p.problem(1, "the file is empty")
 	}
 	top := p.fields(root, "name vars spec checkpoint ready setup probes load duration plans draw heal checks seed "+
-		"repeat confirm strict may-end control sometimes depends explore")
+		"repeat confirm strict may-end control sometimes depends explore antithesis")
 	if !root.Is(yaml.MappingNode) {
 		return nil, p.err()
 	}
@@ -149,6 +151,7 @@ func parse(src Source, known services) (*File, error) {
 	if f.EndsWithLoad = p.text(top["duration"]) == "load"; !f.EndsWithLoad {
 		f.Duration = p.duration(top["duration"], 0)
 	}
+	p.antithesis(f, top)
 	f.Load = p.steps(top["load"], "wait forbid at check overdue tests", max(stepTimeout, f.Duration))
 	if f.ownReady = len(f.Ready) > 0; !top["control"].Given() {
 		f.Control = f.NeedsSurvey()
@@ -249,7 +252,7 @@ func (p *parser) contradictions(f *File, top map[string]entry) {
 		f.checkCarried(&p.reader)
 	}
 	checks := slices.DeleteFunc(slices.Clone(f.Load), func(s Step) bool { return !s.Check && !s.Asserts })
-	if checks = append(checks, f.Checks...); len(checks) == 0 {
+	if checks = append(checks, f.Checks...); len(checks) == 0 && f.Antithesis == nil {
 		p.problem(1, `a campaign needs "checks", or no trial could fail`)
 	}
 	for _, s := range slices.AppendSeq(checks, maps.Values(f.Probes)) {
@@ -265,7 +268,7 @@ func (f *File) CheckRunnable() error {
 	switch {
 	case !f.HasSpec() && f.Checkpoint == "":
 		r.problem(1, `a campaign needs "spec" or "checkpoint"`)
-	case f.HasSpec() && len(f.Ready) == 0:
+	case f.HasSpec() && len(f.Ready) == 0 && f.Antithesis == nil:
 		r.problem(f.spec.line, `"spec" needs "ready", the steps that pass when the guests have booted`)
 	}
 	if f.Draw.Default && len(f.Services) == 0 {

@@ -26,6 +26,8 @@ type Survey struct {
 	Linked  []string         `json:"linked"`  // guests that talk to others
 	Reached []string         `json:"reached"` // guests that the host talks to
 	Tests   map[string]Tests `json:"tests"`   // by command
+
+	Drivers []string `json:"drivers,omitempty"` // guests that have drivers of a harness for Antithesis
 }
 
 // Tests describes a run of tests without faults.
@@ -93,8 +95,13 @@ func (f *File) Fit(s Survey) {
 	offer(injection.Partition, s.Reached, toHost, "for=2s..5s")
 	offer(injection.Delay, s.Reached, toHost, "delay=20ms..1s", "for=2s..5s")
 	offer(injection.Pause, s.Running, "for=1s..15s")
-	offer(injection.KillProcess, s.Running, "for=1s..5s")
-	offer(injection.PowerCut, s.Running, "for=1s..3s")
+	// Drivers keep what they expect in memory, or in files that they do not sync.
+	mortal := without(s.Running, s.Drivers)
+	if len(mortal) == 0 {
+		mortal = s.Running
+	}
+	offer(injection.KillProcess, mortal, "for=1s..5s")
+	offer(injection.PowerCut, mortal, "for=1s..3s")
 }
 
 // hides reports whether one default fault would find its guest down or cut off by another.

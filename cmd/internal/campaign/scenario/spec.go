@@ -150,6 +150,7 @@ func (f *File) checkSpec(r *reader, s *spec.Spec) {
 	if f.checkGuests(r, guests); r.Count > 0 {
 		return
 	}
+	f.checkHarness(r, s)
 	logins := WithLogins(s)
 	var disks []string
 	for _, g := range s.Guests {

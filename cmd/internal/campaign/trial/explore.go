@@ -22,12 +22,16 @@ func Onward(from outcome.Trial, isNew func(outcome.Signature) bool) Way {
 		t, err := conduct(ctx, s, o, func(c *course) (err error) {
 			c.past = from.Faults
 			c.inherit(start.Typed)
+			c.beginHarness(ctx, start.Signature)
 			load, ended := c.phase(ctx, o.Plan.Faults[len(from.Faults):])
 			if ended == uncleared {
 				return nil
 			}
 			if ended == healed && !c.hasFailed() {
 				maps.Copy(step.Signature, start.Signature)
+				if c.harness != nil {
+					c.harness.Sign(ctx, step.Signature)
+				}
 				if err := c.sign(ctx, step.Signature); err != nil {
 					c.doubt(oneLine("its state is unknown: " + err.Error()))
 				} else if isNew(step.Signature) {

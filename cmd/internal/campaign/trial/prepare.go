@@ -42,7 +42,10 @@ func Prepare(ctx context.Context, s Stage, dir string, tell func(string)) error 
 	if err := phase("ready", s.File.Ready, v.insist); err != nil {
 		return err
 	}
-	return phase("setup", s.File.Setup, v.attempt)
+	if err := phase("setup", s.File.Setup, v.attempt); err != nil {
+		return err
+	}
+	return v.awaitHarness(ctx, tell)
 }
 
 // syncTime limits Sync.

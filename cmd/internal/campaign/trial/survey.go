@@ -23,12 +23,17 @@ const leastSurvey = 3 * time.Second
 func Survey(found *scenario.Survey) Way {
 	return func(ctx context.Context, s Stage, o Order) (outcome.Trial, error) {
 		return conduct(ctx, s, o, func(c *course) error {
+			c.beginHarness(ctx, nil)
 			if err := c.countFrames(ctx); err != nil {
 				return fmt.Errorf("count the frames of %s: %w", c.Cluster, err)
 			}
 			counting := time.Now()
 			if load, _ := c.phase(ctx, nil); load != nil {
 				load.end()
+			}
+			if c.harness != nil {
+				found.Drivers = c.harness.Drivers()
+				c.harness.Finish(ctx)
 			}
 			c.facts.ChecksFollow, found.Tests, found.Span = true, c.tests, c.span()
 			c.check(ctx, slices.DeleteFunc(slices.Clone(c.File.Checks), func(s scenario.Step) bool {

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"fermata/cmd/internal/campaign/harness"
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
 	"fermata/cmd/internal/campaign/verdict"
@@ -37,6 +38,7 @@ type Way func(context.Context, Stage, Order) (outcome.Trial, error)
 // or concerns the files, there is no verdict. In any case, Run has cleared its faults if it could.
 func Run(ctx context.Context, s Stage, o Order) (outcome.Trial, error) {
 	return conduct(ctx, s, o, func(c *course) error {
+		c.beginHarness(ctx, nil)
 		phases := o.Plan.Phases()
 		for i, faults := range phases {
 			load, ended := c.phase(ctx, faults)
@@ -64,6 +66,8 @@ type course struct {
 	strikes []*strike       // of all phases so far
 	phases  int
 	stuck   error // why the faults could not be cleared
+
+	harness *harness.Session // nil: the trial runs none
 }
 
 // conduct calls body for what is special about a way to run a trial, and judges the trial.
@@ -124,10 +128,13 @@ func (c *course) phase(ctx context.Context, faults []scenario.Fault) (*carried, 
 	if c.order.Plan.Phased {
 		begun = time.Now() // the times of a phase count from when its load is at work
 	}
+	stopHarness := func() {}
 	c.disturb(ctx, begun, strikes, func() {
+		stopHarness = c.driveHarness(ctx)
 		c.load(ctx, begun, c.order.Plan.Phased)
 		load.launches.Wait()
 	})
+	stopHarness()
 	if c.stuck = c.clear(ctx, strikes); c.stuck != nil {
 		c.doubt(oneLine("the faults could not be cleared: " + c.stuck.Error()))
 		load.end()
@@ -157,6 +164,9 @@ func (c *course) open(ctx context.Context, faults []scenario.Fault) (strikes []*
 // finish ends the load and checks the guests.
 func (c *course) finish(ctx context.Context, load *carried) {
 	load.settle()
+	if c.harness != nil {
+		c.harness.Finish(ctx)
+	}
 	c.showAll()
 	c.forbidInLoad(ctx)
 	c.writeTimeline()
@@ -171,6 +181,7 @@ func (v *visit) hasFailed() bool {
 
 // judge returns the trial with its verdict. No step may be running.
 func (c *course) judge(ctx context.Context) outcome.Trial {
+	goals := c.hearHarness(ctx)
 	c.accountForGuests(ctx)
 	c.lookForTypos(ctx)
 	shown := c.sometimes(ctx)
@@ -182,7 +193,7 @@ func (c *course) judge(ctx context.Context) outcome.Trial {
 		Number: o.Number, Plan: o.Plan.Number, Name: o.Plan.Name, Seed: o.Plan.Seed, Cluster: c.Cluster,
 		Begun: begun.UTC(), ConnectUS: micros(begun.Sub(c.arrived)), DurationUS: micros(time.Since(begun)),
 		Faults: append([]outcome.Fault{}, c.past...), Checks: append([]outcome.Check{}, facts.Checks...),
-		Timeline: timeline, Loads: loadsOf(facts.Loads), Shown: shown,
+		Timeline: timeline, Loads: loadsOf(facts.Loads), Shown: shown, Goals: goals,
 	}
 	strikes := slices.Clone(c.strikes)
 	if rest := o.Plan.Phases(); len(c.past) == 0 && c.phases < len(rest) { // a repetition needs the whole plan
@@ -198,7 +209,7 @@ func (c *course) judge(ctx context.Context) outcome.Trial {
 		t.Faults = append(t.Faults, s.report)
 	}
 	works := func(s scenario.Step) bool { return !s.OnlyForbids() }
-	facts.Disturbed, facts.HasLoad = len(c.past) > 0, slices.ContainsFunc(c.File.Load, works)
+	facts.Disturbed, facts.HasLoad = len(c.past) > 0, slices.ContainsFunc(c.File.Load, works) || c.harness != nil
 	facts.OfState = o.OfState
 	t.Rejudge = func(t *outcome.Trial, faultless map[string]outcome.Load) {
 		facts.Faultless = faultless

@@ -18,6 +18,7 @@ import (
 	"fermata/cmd/internal/container/pid1/process"
 	"fermata/cmd/internal/container/pid1/program"
 	"fermata/cmd/internal/container/pid1/sshd"
+	"fermata/cmd/internal/container/pid1/witness"
 	"fermata/cmd/internal/container/plan"
 	"fermata/protocol/login"
 	"fermata/protocol/text"
@@ -37,7 +38,8 @@ type guest struct {
 	relay   *relay   // nil: programs write to the console itself
 	users   users
 	keys    login.Keys
-	name    string // in the cluster
+	witness *witness.Witness // nil: no campaign has asked for one
+	name    string           // in the cluster
 	program *program.Supervisor
 }
 
@@ -167,6 +169,9 @@ func (g *guest) setUp() error {
 	}
 	g.keys = s.keys
 	if g.users, err = g.findUsers(s); err != nil {
+		return err
+	}
+	if err := g.startWitness(); err != nil {
 		return err
 	}
 	if err := g.runSetup(); err != nil {

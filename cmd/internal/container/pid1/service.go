@@ -51,7 +51,7 @@ func (g *guest) supervise() *program.Outcome {
 	}
 	g.program = program.New(program.Config{
 		Plan: g.Plan, Table: g.table, Peers: peers, As: g.users.ofProgram(), Dir: g.changesDir(),
-		Start: g.startProgram, Tidy: g.tidy,
+		Start: g.startProgram, Tidy: g.tidy, Interrupt: g.witness.Suspend,
 		Say: func(format string, args ...any) {
 			g.relay.flush()
 			say(format, args...)
@@ -76,6 +76,7 @@ func (g *guest) startProgram(in process.Starter) (*process.Process, error) {
 	if len(g.Ulimits) > 0 && as.CanStart(command[0]) { // otherwise the start says what is wrong
 		command = ulimit.Around(command, g.Ulimits)
 	}
+	defer g.witness.Resume()
 	return g.start(in, as, true, command...)
 }
 

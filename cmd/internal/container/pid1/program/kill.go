@@ -42,6 +42,7 @@ func (s *Supervisor) Kill(down time.Duration) (k guestagent.Kill, _ error) {
 	case r.group == nil:
 		return k, cgroup.ErrLacking
 	}
+	s.cfg.Interrupt()
 	if err := s.run.group.Kill(); err != nil {
 		return k, err
 	}

@@ -33,6 +33,8 @@ type Config struct {
 	Start func(in process.Starter) (*process.Process, error) // starts the program
 	Tidy  func() error                                       // is called between two runs
 	Say   func(format string, args ...any)
+
+	Interrupt func() // is called before a kill, and before each further Start; it must not block
 }
 
 // Outcome is why a program will not run any more.
@@ -205,6 +207,7 @@ func (s *Supervisor) follow(r *run) *Outcome {
 	default:
 		return s.finish(r, &Outcome{Status: e.Status, Signal: e.Signal, Reason: why})
 	}
+	s.cfg.Interrupt()
 	if err := r.group.Remove(); err != nil {
 		return Broken(fmt.Errorf("end the processes of %s: %w", s.name(), err))
 	}
