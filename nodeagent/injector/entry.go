@@ -57,7 +57,7 @@ type entry struct {
 	arrived time.Duration // when its request did, by fencer.Now
 	strikes []*strike     // none on the wire
 
-	// begun is when this agent had begun all strikes, by fencer.Now, or 0. It is immutable once there is a state.
+	// begun is when this agent has begun the fault, by fencer.Now, or 0. It is immutable once there is a state.
 	begun time.Duration
 
 	state   atomic.Pointer[api.FaultState] // nil until it has begun or failed; replaced, never modified
@@ -160,7 +160,8 @@ func (e *entry) begin(ctx context.Context, req *api.BeginFaultRequest) error {
 	defer cancel()
 	var err error
 	if e.onWire() {
-		err = l.in.beginWire(limited, l.cluster, req, time.Now().Add(e.left()))
+		e.begun = fencer.Now()
+		err = l.in.beginWire(limited, l.cluster, req, time.Now().Add(millis(e.fault.GetForMs())))
 	} else {
 		err = e.eachStrike(func(s *strike) error { return s.begin(limited) })
 		e.begun = fencer.Now()

@@ -72,6 +72,7 @@ func (in *Injector) Begin(ctx context.Context, req *api.BeginFaultRequest) (*api
 	if err != nil {
 		return nil, err
 	}
+	leave = sync.OnceFunc(leave)
 	defer leave()
 	switch epoch := c.Record().Epoch; {
 	case len(c.Residents()) == 0:
@@ -85,7 +86,7 @@ func (in *Injector) Begin(ctx context.Context, req *api.BeginFaultRequest) (*api
 		switch {
 		case e.id == req.GetId():
 			return e.repeated(req.GetFault())
-		case e.yields(req.GetFault().GetGuests()): // it must not stand in the way of a fault that follows it at once
+		case e.yields(req.GetFault()): // it must not stand in the way of a fault that follows it at once
 			_ = e.end(ctx) // its watch logs a failure
 		}
 	}
@@ -99,6 +100,7 @@ func (in *Injector) Begin(ctx context.Context, req *api.BeginFaultRequest) (*api
 	if err := e.begin(ctx, req); err != nil {
 		return nil, err
 	}
+	leave() // other faults must not wait
 	e.awaitLater(ctx)
 	return proto.CloneOf(e.state.Load()), nil
 }

@@ -7,12 +7,14 @@ import (
 
 	"fermata/nodeagent/fencer"
 	"fermata/nodeagent/sentry"
+	"fermata/protocol/api"
+	"fermata/protocol/injection"
 	"fermata/protocol/wait"
 )
 
-// A fault's times count from the arrival of its request. But a busy node may need longer to begin a fault of guests
-// than that is to last, so the agent that has begun it makes up for this lag. Sentries, the next agent, and a fault
-// that follows at the same guest go by the arrival.
+// A fault's times count from the arrival of its request. But a busy node may need longer to begin a fault than that is
+// to last, so the agent that has begun it makes up for this lag. Sentries, the next agent, and a fault that follows at
+// the same guest go by the arrival.
 //
 // maxLag leaves most of a sentry's patience for undoing the fault.
 const maxLag = sentry.Grace / 3
@@ -31,15 +33,21 @@ func (e *entry) until(from time.Duration, ms uint64) time.Duration {
 func (e *entry) left() time.Duration { return e.until(e.arrived, e.fault.GetForMs()) }
 
 // start returns the moment from which this agent counts the fault's times.
-func (e *entry) start() time.Duration { return min(max(e.begun, e.arrived), e.arrived+maxLag) }
+func (e *entry) start() time.Duration {
+	if e.onWire() { // it has no sentry
+		return max(e.begun, e.arrived)
+	}
+	return min(max(e.begun, e.arrived), e.arrived+maxLag)
+}
 
 func (e *entry) overdue() bool {
 	return e.state.Load().GetActive() && e.until(e.start(), e.fault.GetForMs()) == 0
 }
 
-// yields reports whether the fault is to end before another begins at some guests.
-func (e *entry) yields(guests []string) bool {
-	shared := slices.ContainsFunc(e.fault.GetGuests(), func(g string) bool { return slices.Contains(guests, g) })
+// yields reports whether the fault is to end before another begins. Those on the wire stand in nobody's way.
+func (e *entry) yields(next *api.Fault) bool {
+	shared := !e.onWire() && injection.PlaceOf(next) != injection.Wire &&
+		slices.ContainsFunc(e.fault.GetGuests(), func(g string) bool { return slices.Contains(next.GetGuests(), g) })
 	return e.overdue() || shared && e.state.Load().GetActive() && e.left() == 0
 }
 
