@@ -117,7 +117,7 @@ func (r *runFlags) ofCampaign(ctx context.Context, o operator, src scenario.Sour
 // ofCompose writes the campaign that a Compose file and a command stand for.
 func (r *runFlags) ofCompose(ctx context.Context, o operator, src scenario.Source, command []string) (input, error) {
 	check, known := map[string]string{
-		"": "", "assertions": "", "all": ", check: true", "none": ", check: false",
+		"": "", "assertions": ", check: assertions", "all": ", check: true", "none": ", check: false",
 	}[r.underFaults]
 	if !known {
 		return input{}, app.Usagef("--under-faults %q: want assertions, all or none", r.underFaults)

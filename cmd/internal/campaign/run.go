@@ -201,6 +201,9 @@ func newRunCommand(o operator) *cobra.Command {
   fermata campaign run register.yaml --plans 500 --branches 4 --fail-fast`,
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
+		if retry && failFast {
+			return app.Usagef("--retry cannot be combined with --fail-fast")
+		}
 		return s.start(c, o, args, func(e *engine.Engine) error {
 			if retry {
 				if err := e.Results.Retry(e.File.Plans()); err != nil {

@@ -23,6 +23,7 @@ func (r *rig) write(name, text string) string {
 
 func TestTests_AreLoadAndCheck(t *testing.T) {
 	const wrong, down = `<failure message=\"assert 1 == 2\"/>`, `<failure message=\"ConnectionError\"/>`
+	const odd = `<failure message=\"KeyError\"/>`
 	r := newRig(t)
 	r.write("suite.sh", reporter)
 	for _, c := range []struct {
@@ -34,6 +35,8 @@ func TestTests_AreLoadAndCheck(t *testing.T) {
 		{"load: [{TESTS}]", down, 0, "The first reason was: b: ConnectionError"},
 		{"load: [{TESTS, check: true}]", down, exitFailed, `check "b": ConnectionError`},
 		{"load: [{TESTS, check: false}]", wrong, 0, "b: assert"},
+		{"load: [{TESTS}]", odd, exitInconclusive, `test "b": KeyError; that may be a bug`},
+		{"load: [{TESTS, check: assertions}]", odd, 0, "b: KeyError"},
 		{"", down, exitFailed, `check "b": ConnectionError`},
 		{"", "<skipped/>", exitInconclusive, "only 1 of 2 tests ran"},
 	} {

@@ -94,7 +94,7 @@ func TestMistakes_AreNamedWithTheirLine(t *testing.T) {
 		"probes:\n  a: {run: x}":                   "3: probe a has the name of a guest",
 		"probes:\n  any: {run: x}":                 `3: "any" cannot be the name`,
 		"probes:\n  p: {run: x, in: p}":            "3: in: a probe cannot use a probe",
-		"draw: {plans: 3, from: []}":                         `2: draw needs "from"`,
+		"draw: {plans: 3, from: []}":               `2: draw needs "from"`,
 		"draw:\n  faults: 3..1":                    "3: faults: 1 is not between 3 and 64",
 		faults("{for: 1s}"):                        `4: a fault needs "kind"`,
 		faults("{kind: partiton}"):                 "did you mean partition?",

@@ -40,6 +40,7 @@ type Step struct {
 
 	Tests    bool // Host runs a suite of tests
 	Asserts  bool // in the load: a failed assertion of those fails the trial
+	Wary     bool // and a failure whose cause is unclear makes it inconclusive
 	Expected int  // how many of them run without faults; 0: unknown
 	untimed  bool // they have no timeout of the user's
 }
@@ -81,11 +82,14 @@ func (p *parser) step(of entry, moreKeys string, timeout time.Duration, probes b
 		Line: of.Line, User: p.text(f["user"]), Run: p.text(f["run"]), Host: p.text(f["host"]),
 		Type: strings.TrimRight(p.text(f["type"]), "\n"), Expect: p.pattern(f["expect"]), Forbid: p.pattern(f["forbid"]),
 		Wait: p.duration(f["wait"], 0), At: p.duration(f["at"], 0), Timeout: p.duration(f["timeout"], timeout),
-		Check: p.boolean(f["check"]),
-		In:    p.target(f["in"], p.names(f["in"]), probes, false),
+		In: p.target(f["in"], p.names(f["in"]), probes, false),
+	}
+	if s.Asserts = f["tests"].Given() && p.text(f["check"]) == "assertions"; !s.Asserts {
+		s.Check = p.boolean(f["check"])
 	}
 	if tests := p.text(f["tests"]); tests != "" {
-		s.Host, s.Tests, s.Asserts = tests, true, strings.Contains(moreKeys, "check") && !f["check"].Given()
+		s.Host, s.Tests, s.Wary = tests, true, strings.Contains(moreKeys, "check") && !f["check"].Given()
+		s.Asserts = s.Asserts || s.Wary
 		if s.untimed = !f["timeout"].Given(); s.untimed {
 			s.Timeout = testsTimeout
 		}

@@ -38,14 +38,17 @@ func find(project string, wanted func(name string) bool) (paths []string) {
 
 var (
 	sourceEndings = strings.Fields(".py .go .rs .js .mjs .ts .java .kt .scala .clj .rb .php .pl .lua .ex .exs .erl " +
-		".c .cc .cpp .h .cs .sh .bats .feature .robot .sql .toml .ini .cfg")
+		".c .cc .cpp .h .cs .sh .bats .feature .robot .sql .toml .ini .cfg .tsx .jsx .cjs .mod .gradle .kts")
 	// outputs are the directories in which a run of tests may generate sources.
 	outputs = strings.Fields("build target dist out obj coverage htmlcov")
 )
 
 // Sources returns the files of a project that may be tests, or code that tests use.
 func Sources(project string) []string {
-	all := find(project, func(name string) bool { return slices.Contains(sourceEndings, filepath.Ext(name)) })
+	all := find(project, func(name string) bool {
+		return slices.Contains(sourceEndings, filepath.Ext(name)) ||
+			slices.Contains([]string{"pom.xml", "package.json", "Makefile"}, name)
+	})
 	return slices.DeleteFunc(all, func(path string) bool {
 		return slices.ContainsFunc(strings.Split(strings.TrimPrefix(path, project), "/"), func(dir string) bool {
 			return slices.Contains(outputs, dir)

@@ -35,22 +35,25 @@ type finding struct {
 	Text    string `xml:",chardata"`
 }
 
-// JUnit has no field that tells a wrong answer from a lost connection: pytest calls both a failure.
 var (
 	assertionType = regexp.MustCompile(`Assertion|ComparisonFailure|MultipleFailures|Expectation(NotMet|Failed)`)
 	// The forms are those of pytest, Node and Jest.
 	assertionText = regexp.MustCompile(`^(failed on teardown with ")?` +
-		`(assert |Failed(: |$)|[\w.]*Assertion\w*\b|(Error: )?expect\()`)
+		`(assert |Failed: |[\w.]*Assertion\w*\b|(Error: )?expect\()`)
 )
 
 func (f finding) of(test string) Failure {
 	line, _, _ := strings.Cut(strings.TrimSpace(cmp.Or(f.Message, f.Text, f.Type, "it has failed")), "\n")
-	// Go's reporters say "Failed" whatever the cause, and pytest-timeout ends a test that waits for an answer.
-	other := line == "Failed" || strings.Contains(line, "Failed: Timeout")
-	return Failure{
-		Test: test, Reason: line, Detail: f.Text,
-		Assertion: assertionType.MatchString(f.Type) || assertionText.MatchString(line) && !other,
+	failure := Failure{Test: test, Reason: line, Detail: f.Text, Cause: causeOf(f.Type + " " + line)}
+	switch {
+	case line == "Failed": // Go's reporters say no more
+		failure.Reason = lastMessage(f.Text)
+		failure.Cause = causeOf(failure.Reason)
+	case strings.Contains(line, "Failed: Timeout"): // of pytest-timeout
+	case assertionType.MatchString(f.Type) || assertionText.MatchString(line):
+		failure.Cause = Assertion
 	}
+	return failure
 }
 
 // read adds the test cases of a file.
@@ -99,7 +102,7 @@ func (r *Report) add(c testCase) {
 		name = c.Class + "." + c.Name
 	}
 	for _, f := range slices.Concat(c.Failures, c.Errors) {
-		if f.Message == "collection failure" { // pytest could not import the file
+		if f.Message == "collection failure" || f.Message == "internal error" { // of pytest itself
 			lines := strings.Split(strings.TrimSpace(f.Text), "\n")
 			cause := strings.TrimSpace(strings.TrimPrefix(lines[len(lines)-1], "E "))
 			r.Problem = cmp.Or(r.Problem, "the tests of "+name+" could not be loaded: "+cause)

@@ -17,11 +17,13 @@ import (
 	"fermata/protocol/text"
 )
 
+const noTests = "no tests ran"
+
 // Run is one run of a command.
 type Run struct {
 	Command string
 	Dir     string // in which it starts
-	JUnit   string // the path at which it is asked to leave its file
+	JUnit   string // the path at which it is asked to leave its file, or a directory of them
 	Alone   bool   // no other trial runs in Dir
 
 	before map[string]fs.FileInfo
@@ -37,10 +39,10 @@ type Report struct {
 
 // Failure is a test that has failed.
 type Failure struct {
-	Test      string // empty: unknown
-	Reason    string // one line
-	Detail    string
-	Assertion bool // it has got a wrong answer, and not just none
+	Test   string // empty: unknown
+	Reason string // one line
+	Detail string
+	Cause  Cause
 }
 
 // Begin returns the variables that the command needs.
@@ -57,13 +59,13 @@ func (r *Run) Begin() []string {
 var (
 	namedFile = regexp.MustCompile(`[^\s='"]+\.xml\b`)
 	pytest    = regexp.MustCompile(`\bpy\.?test(-3)?(\s|$)`)
-	traceback = regexp.MustCompile(`(?m)^(?:E +)?(AssertionError\b.*)`)
-	noTests   = regexp.MustCompile(`(?m)^(=+ )?no tests ran in |^Ran 0 tests in `)
 )
+
+func isXML(name string) bool { return strings.HasSuffix(name, ".xml") }
 
 // candidates returns the files in which the command may report by its own settings.
 func (r *Run) candidates() map[string]fs.FileInfo {
-	paths := find(r.Dir, func(name string) bool { return strings.HasSuffix(name, ".xml") })
+	paths := find(r.Dir, isXML)
 	found := map[string]fs.FileInfo{}
 	named := namedFile.FindAllString(os.ExpandEnv(r.Command+" $PYTEST_ADDOPTS"), -1)
 	for _, path := range append(paths, named...) {
@@ -77,29 +79,37 @@ func (r *Run) candidates() map[string]fs.FileInfo {
 	return found
 }
 
-// End returns the report of a command that has exited. output is the end of what it has printed.
+// End returns the report of a command that has exited, and has printed output.
 func (r *Run) End(status int, output string) (report Report) {
+	output = colours.ReplaceAllString(output, "")
 	found, err := r.readAll(&report)
+	if !found {
+		report.Problem, report.Failures = problemIn(output), goFailures(output)
+	}
 	switch {
 	case err != nil:
 		return Report{Problem: err.Error(), Unread: true}
 	case len(report.Failures) > 0:
 	case status >= 2 && status <= 4 && pytest.MatchString(r.Command): // interrupted, internal error, wrong call
 		report.Problem = cmp.Or(report.Problem, fmt.Sprint("pytest could not run the tests; exit status ", status))
-	case found && report.Ran == 0 || !found && noTests.MatchString(output):
-		report.Problem = cmp.Or(report.Problem, "no tests ran")
+	case found && report.Ran == 0:
+		report.Problem = cmp.Or(report.Problem, noTests)
 	case status != 0 && report.Problem == "":
-		failure := Failure{Reason: fmt.Sprint("exit status ", status), Detail: output}
-		if line := traceback.FindStringSubmatch(output); line != nil {
-			failure.Reason, failure.Assertion = line[1], true
-		}
-		report.Failures = []Failure{failure}
+		report.Failures = []Failure{failureIn(output, fmt.Sprint("exit status ", status))}
 	}
 	return report
 }
 
 // readAll reads the JUnit files that the command has written.
 func (r *Run) readAll(into *Report) (found bool, _ error) {
+	if several := find(r.JUnit, isXML); len(several) > 0 {
+		for _, path := range several {
+			if err := into.read(path); err != nil && !errors.Is(err, errNoJUnit) {
+				return true, err
+			}
+		}
+		return true, nil
+	}
 	if err := into.read(r.JUnit); errors.Is(err, errNoJUnit) {
 		return true, fmt.Errorf("read %s: %w", r.JUnit, err)
 	} else if !errors.Is(err, fs.ErrNotExist) {

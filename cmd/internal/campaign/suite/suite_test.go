@@ -26,7 +26,7 @@ func project(t *testing.T, files map[string]string) string {
 	return dir
 }
 
-// report runs a command, and sums its report up. A failed assertion has an exclamation mark.
+// report runs a command, and sums its report up. A mark follows each failed test, and stands for its cause.
 func report(t *testing.T, dir, command string, alone bool) string {
 	run := suite.Run{Command: command, Dir: dir, JUnit: filepath.Join(t.TempDir(), "it's here.xml"), Alone: alone}
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", command)
@@ -35,7 +35,7 @@ func report(t *testing.T, dir, command string, alone bool) string {
 	r := run.End(cmd.ProcessState.ExitCode(), string(output))
 	said := fmt.Sprint(r.Ran, " ran")
 	for _, f := range r.Failures {
-		said += ", " + f.Test + map[bool]string{true: "!", false: "?"}[f.Assertion]
+		said += ", " + f.Test + map[suite.Cause]string{suite.Assertion: "!", suite.Outage: "-", suite.Unclear: "?"}[f.Cause]
 	}
 	return said + ". " + r.Problem
 }
@@ -59,16 +59,16 @@ def test_skip(): pytest.skip("no server")
 
 func TestRun_OfPytest(t *testing.T) {
 	mustrun.Need(t, mustrun.Python)
-	dir := project(t, map[string]string{"t.py": tests, "bad.py": "import no_such_module"})
+	dir := project(t, map[string]string{"t.py": tests, "bad.py": "import absent"})
 	for args, want := range map[string]string{
-		"t.py | cat": "7 ran, t.test_bare!, t.test_told!, t.test_fail!, t.test_down?, t.test_early?, t.test_late!. ",
+		"t.py | cat": "7 ran, t.test_bare!, t.test_told!, t.test_fail!, t.test_down-, t.test_early?, t.test_late!. ",
 
 		"t.py -k 'good or told' --junitxml=out/own.xml": "2 ran, t.test_told!. ",
 
 		"t.py -k skip":   "0 ran. no tests ran",
 		"t.py -k absent": "0 ran. no tests ran",
 		"--no-such-flag": "0 ran. pytest could not run the tests; exit status 4",
-		"bad.py":         "0 ran. the tests of bad could not be loaded: ModuleNotFoundError: No module named 'no_such_module'",
+		"bad.py":         "0 ran. the tests of bad could not be loaded: ModuleNotFoundError: No module named 'absent'",
 	} {
 		if got := report(t, dir, "/usr/bin/python3 -m pytest "+args, true); got != want {
 			t.Errorf("pytest %s: %q, want %q", args, got, want)
@@ -78,7 +78,8 @@ func TestRun_OfPytest(t *testing.T) {
 
 func TestRun_OfOtherCommands(t *testing.T) {
 	const surefire = "\uFEFF" + `<?xml version="1.0" encoding="ISO-8859-1"?><testsuite>
-<testcase classname="A" name="a"><failure type="org.opentest4j.AssertionFailedError">` + "\x1b[0m" + `</failure></testcase>
+<testcase classname="A" name="a"><failure type="org.opentest4j.AssertionFailedError">` + "\x1b[0m" + `
+</failure></testcase>
 <testcase classname="A" name="b"><error type="java.net.ConnectException"/></testcase></testsuite>`
 	for _, c := range []struct {
 		command, want string
@@ -87,8 +88,9 @@ func TestRun_OfOtherCommands(t *testing.T) {
 		{"echo '<coverage/>' >coverage.xml", "0 ran. ", true},
 		{"exit 3", "0 ran, ?. ", true},
 		{"echo AssertionError: lost; false", "0 ran, !. ", true},
-		{"mkdir -p a/b; cp old.xml a/b", "2 ran, A.a!, A.b?. ", true},
-		{`cp old.xml "$FERMATA_JUNIT"`, "2 ran, A.a!, A.b?. ", false},
+		{"mkdir -p a/b; cp old.xml a/b", "2 ran, A.a!, A.b-. ", true},
+		{`cp old.xml "$FERMATA_JUNIT"`, "2 ran, A.a!, A.b-. ", false},
+		{`mkdir "$FERMATA_JUNIT"; cp old.xml "$FERMATA_JUNIT"`, "2 ran, A.a!, A.b-. ", false},
 		{"cp old.xml new.xml", "0 ran. trials side by side", false},
 		{"head -n 2 old.xml >new.xml", "0 ran. read ", true},
 	} {
@@ -105,5 +107,24 @@ func TestSources(t *testing.T) {
 	})
 	if got := suite.Sources(dir); !slices.Equal(got, []string{dir + "/tests/a.py"}) {
 		t.Errorf("sources %q", got)
+	}
+}
+
+func TestRun_OfGoTest(t *testing.T) {
+	mustrun.Need(t, mustrun.Tools)
+	dir := project(t, map[string]string{"go.mod": "module m\n", "m_test.go": `package m
+import "testing"
+func TestGood(t *testing.T) { t.Log("fine") }
+func TestDown(t *testing.T) { t.Run("part", func(t *testing.T) { t.Fatal("connection refused") }) }
+func TestLost(t *testing.T) { t.Log("timeout; trying again"); t.Error("20 writes are lost") }
+`})
+	for args, want := range map[string]string{
+		"":          "0 ran, TestDown/part-, TestLost?. ",
+		"-v | cat":  "0 ran, TestDown/part-, TestLost?. ",
+		"-run Typo": "0 ran. no tests ran",
+	} {
+		if got := report(t, dir, "go test -vet=off ./... "+args, true); got != want {
+			t.Errorf("go test %s: %q, want %q", args, got, want)
+		}
 	}
 }

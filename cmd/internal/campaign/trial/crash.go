@@ -143,7 +143,7 @@ func (c *course) saveInstant(ctx context.Context, dir string) (err error) {
 	c.writeTimeline()
 	c.keepConsoles(ctx, &outcome.Evidence{}, "", func(_ string, problem error) { err = errors.Join(err, problem) })
 	if err = errors.Join(err, os.RemoveAll(dir), os.Mkdir(dir, 0o700)); err == nil {
-		err = os.CopyFS(dir, os.DirFS(c.dir))
+		err = errors.Join(os.CopyFS(dir, os.DirFS(c.dir)), copyTestFiles(filepath.Join(dir, testFiles), c.host.temporary))
 	}
 	return err
 }
@@ -157,6 +157,9 @@ func InState(state outcome.CrashState, faults []outcome.Fault) Way {
 			apart = c.cutOff(ctx, state.Typed)
 			files := filepath.Join("..", filepath.Base(instantDir(o.Root, state.Instant)))
 			if err := os.Symlink(files, filepath.Join(c.dir, "instant")); err != nil {
+				return err
+			}
+			if err := copyTestFiles(c.host.temporary, filepath.Join(c.dir, files, testFiles)); err != nil {
 				return err
 			}
 			c.past, c.down = faults, strings.Join(faults[len(faults)-1].Guests, "")

@@ -4,11 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"fermata/cmd/internal/campaign/outcome"
-	"fermata/cmd/internal/container/plan"
+	"fermata/internal/plural"
 	"fermata/protocol/api"
 	"fermata/protocol/wait"
 )
@@ -78,38 +77,23 @@ func (c *course) accountForGuests(ctx context.Context) {
 	if c.File.MayEnd != nil {
 		mayEnd = c.File.MayEnd.Candidates(c.Guests)
 	}
-	failed, broken := c.announcements(ctx)
+	announced := c.announcements(ctx)
 	for _, guest := range c.Guests {
+		a := announced[guest]
+		if n := len(a.restarts); n > 0 {
+			c.note(time.Now(), outcome.Event{
+				Kind: outcome.ConsoleEvent, Guest: guest, Text: plural.Count(n, "restart") + " so far: " + a.restarts[0],
+			})
+		}
 		switch planned := slices.Contains(mayEnd, guest); {
-		case failed[guest] != "" && !planned:
-			c.noteCrash(guest, failed[guest])
-		case broken[guest] != "" && (!planned || c.hasFailed()):
-			c.lose(fmt.Sprintf("Fermata could not set up the container %s: %s", guest, broken[guest]))
+		case a.failed != "" && !planned:
+			c.noteCrash(guest, a.failed)
+		case a.broken != "" && (!planned || c.hasFailed()):
+			c.lose(fmt.Sprintf("Fermata could not set up the container %s: %s", guest, a.broken))
 		default:
 			c.accountFor(guest, c.before[guest], now[guest], planned)
 		}
 	}
-}
-
-// announcements returns why the programs of containers have failed, and why their inits have, by guest. A guest's state
-// cannot tell: it may stay up, or a fault may stall its panic, or boot it first.
-func (c *course) announcements(ctx context.Context) (failed, broken map[string]string) {
-	failed, broken = map[string]string{}, map[string]string{}
-	awaited := map[string]map[string]string{} // where the next line of each guest's init belongs
-	err := c.eachLine(ctx, func(guest, line string) {
-		switch reason, is := strings.CutPrefix(line, plan.Prefix); {
-		case line == plan.Crashes || line == plan.Fails:
-			failed[guest], awaited[guest] = "its program has failed", failed
-		case line == plan.Broken:
-			broken[guest], awaited[guest] = "see its console", broken
-		case is && awaited[guest] != nil:
-			awaited[guest][guest], awaited[guest] = oneLine(reason), nil
-		}
-	})
-	if err != nil && len(c.File.Services) > 0 {
-		c.doubt(oneLine(err.Error()))
-	}
-	return failed, broken
 }
 
 func (c *course) noteCrash(guest, why string) {

@@ -2,9 +2,12 @@ package trial
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"sync/atomic"
@@ -15,9 +18,11 @@ import (
 
 // host is what a visit provides for commands on this machine.
 type host struct {
-	ports     *publish.Ports // nil: none are open
-	temporary string         // for the files of tests, which must not outlive the guests' state; empty: none
-	runs      atomic.Int64   // of tests
+	ports     *publish.Ports            // nil: none are open
+	temporary string                    // for the files of tests, which must not outlive the guests' state; empty: none
+	runs      atomic.Int64              // of tests
+	expected  atomic.Pointer[time.Time] // since when a new run has to connect; nil: none has begun
+	checking  atomic.Bool               // the faults are over, so they do not explain a broken port
 }
 
 var notInVariable = regexp.MustCompile(`\W`)
@@ -34,6 +39,11 @@ func (v *visit) openHost(ctx context.Context) (err error) {
 	}
 	v.host.ports, err = publish.Open(ctx, publish.Config{
 		Operator: v.Operator, Cluster: v.Cluster, Ports: v.File.Ports, Apart: v.SideBySide, Coordinators: v.Coordinators,
+		Failed: func(err error) {
+			if v.host.checking.CompareAndSwap(true, false) {
+				v.lose(oneLine(err.Error()))
+			}
+		},
 	})
 	if err != nil {
 		return err
@@ -65,6 +75,44 @@ func (h *host) start(cmd *exec.Cmd) error {
 func (h *host) usedSince(then time.Time) bool {
 	_, last := h.ports.Activity()
 	return last.After(then)
+}
+
+// expect notes that the tests begin anew.
+func (h *host) expect(since time.Time) { h.expected.Store(&since) }
+
+// inUse reports whether the present run of the tests has connected.
+func (h *host) inUse() bool {
+	since := h.expected.Load()
+	return since != nil && h.usedSince(*since)
+}
+
+// accepted returns how many connections have reached a guest.
+func (h *host) accepted() uint64 {
+	if h.ports == nil {
+		return 0
+	}
+	return h.ports.Connections()
+}
+
+// testFiles is the name under which an instant keeps the temporary files of tests.
+const testFiles = "tmp-of-tests"
+
+// copyTestFiles copies regular files, and so leaves out sockets. Without tests, from does not exist.
+func copyTestFiles(to, from string) error {
+	return filepath.WalkDir(from, func(path string, e fs.DirEntry, err error) error {
+		copied := to + strings.TrimPrefix(path, from)
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+		case err != nil:
+			return err
+		case e.IsDir():
+			return os.MkdirAll(copied, 0o700)
+		case e.Type().IsRegular():
+			data, err := os.ReadFile(path)
+			return errors.Join(err, os.WriteFile(copied, data, 0o700))
+		}
+		return nil
+	})
 }
 
 // disconnect ends the connections to guests that have lost their memory. A client that only waits would never learn it.

@@ -109,8 +109,9 @@ func (v *visit) disturb(ctx context.Context, begun time.Time, strikes []*strike,
 	}
 	for _, queue := range v.queues(timed) {
 		faults.Go(func() {
-			from := v.awaitTests(window, begun)
+			from := v.awaitTests(window, begun, 0)
 			for _, s := range queue {
+				from = v.awaitTests(window, from, s.At)
 				inject(s, from)
 			}
 		})
@@ -152,7 +153,11 @@ func (v *visit) heal(ctx context.Context) bool {
 		r, found := firstProblem(results)
 		if found && (!s.OverdueFails || r.verdict != outcome.Fail) {
 			v.doubt(verdict.Describe("healing step", s.Name, r.guest, verdict.WithLastLine(r.reason, r.output)))
-			v.unready = s.Forbid == nil || r.verdict != outcome.Fail
+			for _, r := range results {
+				if !r.passed() && (s.Forbid == nil || r.verdict != outcome.Fail) {
+					v.unready = append(v.unready, r.guest)
+				}
+			}
 		}
 		if found {
 			return false
@@ -174,8 +179,8 @@ func (v *visit) check(ctx context.Context, checks []scenario.Step) {
 }
 
 func (v *visit) recordCheck(s scenario.Step, r result) {
-	if v.unready && r.verdict == outcome.Fail && (s.Forbid == nil || r.late) { // it may just be too early
-		r.verdict, r.reason = outcome.Inconclusive, r.reason+", but the cluster had not healed"
+	if len(v.unready) > 0 && r.verdict == outcome.Fail && (s.Forbid == nil || r.late) { // it may just be too early
+		r.verdict, r.reason = outcome.Inconclusive, r.reason+`, but the healing was overdue; see "overdue: fail"`
 	}
 	v.record(outcome.CheckEvent, s, r)
 }

@@ -52,7 +52,7 @@ func newStrike(f scenario.Fault) *strike {
 
 func (s *strike) fail(err error) {
 	if err != nil && s.facts.Problem == "" {
-		s.facts.Problem = oneLine(err.Error())
+		s.facts.Problem, s.facts.TooLate = oneLine(err.Error()), errors.Is(err, errTooLate)
 	}
 }
 

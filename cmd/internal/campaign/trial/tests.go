@@ -22,6 +22,10 @@ const (
 	maxNamed = 50
 	// betweenRuns keeps tests that fail at once from taking a processor.
 	betweenRuns = 200 * time.Millisecond
+	// warmUp is how long healthy services may still turn the last run away, as a database does while it reads its log.
+	warmUp = time.Minute
+	// maxOutput is how much of the tests' output is searched for failures, in bytes.
+	maxOutput = 32 << 20
 )
 
 // testRun is one run of a user's tests.
@@ -49,10 +53,16 @@ func (v *visit) runTests(ctx context.Context, s scenario.Step) (r testRun) {
 	cmd, output := v.shell(ctx, v.script(s.Host)), &tail{limit: tailBytes}
 	cmd.Env, cmd.Stdout = append(cmd.Env, env...), io.MultiWriter(output, log)
 	cmd.Stderr = cmd.Stdout
+	accepted := v.host.accepted()
+	v.host.expect(begun)
 	if r.result = v.runProcess(ctx, s, cmd, output); !r.ran || r.late || r.halted {
 		return r
 	}
-	r.Report = run.End(r.status, r.output)
+	printed, err := readEnd(log, maxOutput)
+	if err != nil {
+		return testRun{result: unknown("%v", err)}
+	}
+	r.Report = run.End(r.status, printed)
 	isLoad := slices.ContainsFunc(v.File.Load, func(l scenario.Step) bool { return l.Host == s.Host })
 	switch {
 	case len(r.Failures) > 0:
@@ -62,7 +72,7 @@ func (v *visit) runTests(ctx context.Context, s scenario.Step) (r testRun) {
 		}
 	case r.Problem != "":
 		r.verdict, r.reason = outcome.Inconclusive, oneLine(r.Problem)
-	case isLoad && v.host.ports != nil && !v.host.usedSince(begun):
+	case isLoad && v.host.ports != nil && v.host.accepted() == accepted:
 		r.verdict, r.reason = outcome.Inconclusive, "the tests have connected to no published port"
 	case r.Ran < s.Expected:
 		r.verdict, r.reason = outcome.Inconclusive, fmt.Sprintf("only %d of %d tests ran", r.Ran, s.Expected)
@@ -70,10 +80,27 @@ func (v *visit) runTests(ctx context.Context, s scenario.Step) (r testRun) {
 	return r
 }
 
+func readEnd(f *os.File, most int64) (string, error) {
+	size, err := f.Seek(0, io.SeekEnd)
+	if err != nil {
+		return "", err
+	}
+	data, err := io.ReadAll(io.NewSectionReader(f, max(size-most, 0), most))
+	return string(data), err
+}
+
+// first returns the first failure with one of these causes, or nil.
+func (r testRun) first(causes ...suite.Cause) *suite.Failure {
+	if i := slices.IndexFunc(r.Failures, func(f suite.Failure) bool { return slices.Contains(causes, f.Cause) }); i >= 0 {
+		return &r.Failures[i]
+	}
+	return nil
+}
+
 // recordTests makes a check of each failed test that counts, and reports whether there was one.
 func (v *visit) recordTests(s scenario.Step, r testRun, all bool) (failed bool) {
 	failures := slices.DeleteFunc(slices.Clone(r.Failures), func(f suite.Failure) bool {
-		return !all && (!s.Asserts || !f.Assertion)
+		return !all && (!s.Asserts || f.Cause != suite.Assertion)
 	})
 	for _, f := range failures[:min(len(failures), maxNamed)] {
 		detail := &tail{limit: tailBytes}
@@ -87,7 +114,16 @@ func (v *visit) recordTests(s scenario.Step, r testRun, all bool) (failed bool) 
 
 // checkWithTests runs tests as a check.
 func (v *visit) checkWithTests(ctx context.Context, s scenario.Step) {
-	if r := v.runTests(ctx, s); !v.recordTests(s, r, true) {
+	v.host.checking.Store(true)
+	patience := time.Now().Add(warmUp)
+	r := v.runTests(ctx, s)
+	// Only the JUnit file or a test's own log shows that an outage is all that it has met.
+	for len(v.File.Services) > 0 && len(r.Failures) > 0 && r.Failures[0].Test != "" &&
+		r.first(suite.Assertion, suite.Unclear) == nil && r.begun.Before(patience) && wait.For(ctx, longestPause) == nil {
+		v.record(outcome.HealEvent, scenario.Step{Name: s.Name}, r.result)
+		r = v.runTests(ctx, s)
+	}
+	if !v.recordTests(s, r, true) {
 		v.recordCheck(s, r.result)
 	}
 }
@@ -99,6 +135,10 @@ func (v *visit) loadWithTests(ctx context.Context, phase time.Time, s scenario.S
 		r := v.runTests(ctx, s)
 		l.To, l.Ran, l.Pending = v.since(time.Now()), l.Ran || r.ran, r.halted
 		l.Judged = v.recordTests(s, r, s.Check)
+		if f := r.first(suite.Unclear); f != nil && s.Wary && !l.Judged {
+			v.doubt(verdict.Describe("test", cmp.Or(f.Test, s.Name), "", oneLine(f.Reason)) +
+				`; that may be a bug or just the fault, so say what counts with --under-faults or "check"`)
+		}
 		step := s
 		step.Check = s.Check && !l.Judged || s.Asserts && (r.passed() || r.late && s.OverdueFails)
 		if v.record(outcome.LoadEvent, step, r.result); !r.passed() && !r.halted {
@@ -109,10 +149,14 @@ func (v *visit) loadWithTests(ctx context.Context, phase time.Time, s scenario.S
 			break
 		}
 		over := v.striking.Load() == 0 && time.Since(phase) >= v.File.Duration || v.File.EndsWithLoad
-		idle := v.host.ports != nil && !v.host.usedSince(phase) // the faults wait for a connection
-		if l.Judged || over || idle || wait.For(ctx, betweenRuns) != nil {
+		idle := v.host.ports != nil && !v.host.usedSince(r.begun) // the faults wait for a connection
+		if v.host.expect(time.Now()); l.Judged || over || idle || wait.For(ctx, betweenRuns) != nil {
 			break
 		}
+	}
+	if v.host.ports != nil && v.host.usedSince(phase) {
+		first, _ := v.host.ports.Activity()
+		l.From = max(l.From, v.since(first))
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -126,12 +170,15 @@ func (v *visit) noteTests(s scenario.Step, r testRun) {
 	v.tests[s.Host] = scenario.Tests{Ran: r.Ran, Took: r.took}
 }
 
-// awaitTests returns the moment from which the times of faults count. Tests may take long to compile and start, so
-// with them that is their first connection. The end of loading says that there will be none.
-func (v *visit) awaitTests(loading context.Context, phase time.Time) time.Time {
+// awaitTests waits until a fault is due, at a time after from, and returns a later from if it has had to wait longer.
+// Tests may take long to compile and start, so the time counts from their first connection, and no fault strikes
+// between two runs. The end of loading says that there will be no more.
+func (v *visit) awaitTests(loading context.Context, from time.Time, at time.Duration) time.Time {
 	if v.host.ports == nil || !slices.ContainsFunc(v.File.Load, func(s scenario.Step) bool { return s.Tests }) {
-		return phase
+		return from
 	}
-	_ = wait.Until(loading, 5*time.Millisecond, func() (bool, error) { return v.host.usedSince(phase), nil })
-	return time.Now()
+	_ = wait.For(loading, time.Until(from.Add(at))) // inject waits for the rest
+	due := time.Now()
+	_ = wait.Until(loading, 5*time.Millisecond, func() (bool, error) { return v.host.inUse(), nil })
+	return from.Add(time.Since(due))
 }

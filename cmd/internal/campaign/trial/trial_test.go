@@ -415,3 +415,23 @@ func TestFault_BehindASlowProbeIsLate(t *testing.T) {
 		t.Errorf("fault %+v", got.Faults[0])
 	}
 }
+
+func TestInit_SaysWhoIsToBlame(t *testing.T) {
+	const exits, unhealed = plan.Restarts + "db has ended with status 1\n", "heal: [{in: a, expect: up, timeout: 50ms}]"
+	for _, c := range []struct {
+		shown, steps string
+		verdict      outcome.Verdict
+		reason       string
+	}{
+		{plan.Fails + "\n" + plan.Prefix + "db has ended\n", passes, fail, "db has ended"},
+		{plan.Broken + "\n" + plan.Prefix + "mount: EIO\n", fails, open, "container a: mount: EIO"},
+		{plan.Restarts + "db has ended with status 139 (segmentation fault)\n", passes, fail, "139"},
+		{strings.Repeat(exits, 5), passes, pass, ""},
+		{strings.Repeat(exits, 5), passes + unhealed, fail, "has ended 5 times"},
+		{strings.Repeat(plan.Restarts+plan.Killed+"\n", 5), passes + unhealed, open, "healing step"},
+	} {
+		w := newWorld(t)
+		w.print("a", c.shown)
+		w.want(c.verdict, c.reason, c.steps)
+	}
+}

@@ -54,7 +54,7 @@ type visit struct {
 	boots    map[string]boot           // guarded by mu
 	tests    map[string]scenario.Tests // the last run of each command; guarded by mu
 
-	unready bool // a healing step has run out of time; it is set while no step runs on the host
+	unready []string // where a healing step has run out of time; it is set while no step runs on the host
 }
 
 // newVisit connects to nothing yet. The connections do not end with ctx, so that commands can be ended in good order.

@@ -57,6 +57,7 @@ type Fault struct {
 	Lingers   bool // a load that comes after its end still meets its effect
 	Boots     bool // its targets lose their memory, and what is typed while they boot
 	Optional  bool // it may miss, if another fault does not
+	TooLate   bool // its Problem is that the load was over
 
 	Targets   []string
 	Hits      uint64
@@ -226,7 +227,7 @@ func (f Facts) isIdle(fault Fault) bool {
 
 // excuses reports whether a fault may miss. One that Fermata could not inject has not just missed.
 func (f Facts) excuses(fault Fault) bool {
-	return fault.Optional && fault.Problem == "" && len(fault.Failures)+len(fault.Unknown) == 0 &&
+	return fault.Optional && (fault.Problem == "" || fault.TooLate) && len(fault.Failures)+len(fault.Unknown) == 0 &&
 		slices.ContainsFunc(f.Faults, func(other Fault) bool { return other.Flaw() == "" && !f.isIdle(other) })
 }
 
