@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	// diskPatience bounds how long an ordinary round waits for lazy disks, which may need hours.
-	diskPatience = 20 * time.Second
+	// lazyPatience bounds how long an ordinary round waits for lazy disks, which may need hours, or while hooks have
+	// frozen its guests.
+	lazyPatience = 20 * time.Second
 	// stallPatience is how long a final round waits while nothing arrives. The coordinator allows about a minute.
 	stallPatience = 45 * time.Second
 	// arrivalStep is the time between two counts of what has arrived.
@@ -61,23 +62,27 @@ func (a *arrival) count() uint64 {
 	return a.done
 }
 
-// awaitMemory returns when a guest's memory can be copied. That takes no longer than an eager restart would have.
-func (s *session) awaitMemory(ctx context.Context, g *guestCut) error {
+// awaitMemory returns when a guest's memory can be copied. Damaged memory is not worth waiting for.
+func (s *session) awaitMemory(ctx context.Context, g *guestCut, patience time.Duration) error {
 	if err := g.draft.EndRelay(); err != nil {
 		return err
 	}
-	return s.arrival.await(ctx, 0, func() error { return s.node.Lazy.AwaitMemory(ctx, g.Guest, arrivalStep) })
+	step := func() error { return s.node.Lazy.AwaitMemory(ctx, g.Guest, arrivalStep) }
+	if m, _ := s.node.Lazy.Memory(g.Guest); m.GetDamaged() {
+		return step()
+	}
+	return s.arrival.await(ctx, patience, step)
 }
 
 // awaitOverlays returns when the files of a guest's disks can be copied.
 func (s *session) awaitOverlays(ctx context.Context, g *guest.Guest) error {
-	return s.arrival.await(ctx, diskPatience, func() error { return s.node.Lazy.AwaitOverlays(ctx, g, arrivalStep) })
+	return s.arrival.await(ctx, lazyPatience, func() error { return s.node.Lazy.AwaitOverlays(ctx, g, arrivalStep) })
 }
 
 // awaitCopied waits for all that a round in stop mode copies.
 func (s *session) awaitCopied(ctx context.Context) error {
 	for _, g := range s.guests {
-		if err := s.awaitMemory(ctx, g); err != nil {
+		if err := s.awaitMemory(ctx, g, 0); err != nil { // an eager restart would have taken as long
 			return err
 		}
 		if err := s.awaitOverlays(ctx, g.Guest); err != nil {

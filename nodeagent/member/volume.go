@@ -96,7 +96,7 @@ func (s *session) chooseMemory(ctx context.Context, g *guestCut) error {
 			Name: m.Name, Path: m.Path, Offset: m.Offset, Size: int64(m.Size), Memory: true,
 		}))
 	}
-	return s.awaitMemory(ctx, g)
+	return s.awaitMemory(ctx, g, lazyPatience)
 }
 
 // writableDisks returns how many disks the checkpoint contains.
