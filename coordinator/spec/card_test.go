@@ -2,11 +2,17 @@ package spec_test
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp/cmpopts"
+
 	"fermata/coordinator/spec"
 )
+
+// addresses lets cmp compare cards.
+var addresses = cmpopts.EquateComparable(netip.Addr{})
 
 // withCards returns a cluster with a guest for each card.
 func withCards(gateway string, cards ...string) (*spec.Spec, error) {

@@ -42,7 +42,7 @@ defaults:
 guests: [{name: cn001, node: n08}, {name: cn002, node: n09}]
 policies: {guest_timeout: 1h30m, checkpoint: {every: 10m, mtbf: 720h}}
 `)
-	if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(spec.Guest{}, "OpenMachine", "OpenCPU")); diff != "" {
+	if diff := cmp.Diff(want, got, addresses, cmpopts.IgnoreFields(spec.Guest{}, "OpenMachine", "OpenCPU")); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -66,7 +66,7 @@ func TestRead_AliasesMeanWhatTheyStandFor(t *testing.T) {
 	want := canonical(`
 - {name: "a[1-2]", node: "n[1-2]", memory: 2G, kernel: /srv/k, cloud_init: true}
 - {name: "b[1-2]", node: "n[1-2]", memory: 2G, kernel: /srv/k, cloud_init: true, initrd: /srv/k}`)
-	if diff := cmp.Diff(want, got); diff != "" {
+	if diff := cmp.Diff(want, got, addresses); diff != "" {
 		t.Error(diff)
 	}
 }

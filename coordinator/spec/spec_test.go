@@ -106,7 +106,7 @@ func roundTrip(t *testing.T, s *spec.Spec) []byte {
 	if err != nil {
 		t.Fatalf("decode of the canonical form: %v\n%s", err, out)
 	}
-	if diff := cmp.Diff(s, again); diff != "" {
+	if diff := cmp.Diff(s, again, addresses); diff != "" {
 		t.Errorf("the canonical form has another meaning (-want +got):\n%s", diff)
 	}
 	twice, err := again.Encode()
@@ -189,7 +189,7 @@ guests:
 		"w1: n=w1 i=2/3 ${x} $${y}",
 		"w2: n=w2 i=3/3 ${x} $${y}",
 	}
-	if diff := cmp.Diff(want, got); diff != "" {
+	if diff := cmp.Diff(want, got, addresses); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
 	if s.Guests[0].MemoryBytes != 1<<30 || s.Guests[1].MemoryBytes != 64<<20 {
