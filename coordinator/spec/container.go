@@ -200,7 +200,7 @@ func (p place) arguments() []string {
 func (p place) variables(final bool) (all []string) {
 	add := func(at place, variable string) {
 		name, value, valid := strings.Cut(variable, "=")
-		if !valid || name == "" || !final && !variableForm.MatchString(name) {
+		if name == "" || !final && (!valid || !variableForm.MatchString(name)) {
 			at.problem("want NAME=VALUE or NAME: VALUE, where NAME has letters, digits and _")
 		}
 		for _, m := range reference.FindAllStringSubmatch(value, -1) { // others may be meant as they are

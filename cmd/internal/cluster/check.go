@@ -36,6 +36,7 @@ builds and pulls nothing, and so names all images as those of registries.`,
 			}
 			warnOfFiles(c.Context(), o.Env, s)
 			warnOfMissingImages(o.Env, s)
+			files.HideSecrets(o.Env)
 			canonical, err := s.Encode()
 			if err != nil {
 				return err

@@ -54,8 +54,9 @@ func (r *reading) cluster() (*spec.Spec, error) {
 	}
 	chooseSubnets(s.Networks)
 	for i, one := range l.replicas {
-		r.guest(one, &s.Guests[i])
+		r.guest(one.ServiceConfig, &s.Guests[i])
 		r.connect(one.ServiceConfig, one.index, s.Guests[i].NICs)
+		r.checkLoginPort(one.ServiceConfig)
 		r.checkLinks(one.ServiceConfig)
 		r.checkServers(one.ServiceConfig, s.Networks)
 	}
@@ -63,7 +64,7 @@ func (r *reading) cluster() (*spec.Spec, error) {
 		r.allot(name, s.Networks[i], s.Guests)
 	}
 	r.checkSharing(l.replicas)
-	r.checkPorts(s.Guests)
+	r.publish(l.replicas, s.Guests)
 	written, err := s.Encode()
 	if err != nil {
 		return nil, fault.Wrap(fault.Invalid, err, "")

@@ -98,7 +98,7 @@ configs: {inline: {content: "a\n"}}
 	same(t, p.Notices, nil)
 	same(t, app.Container, &spec.Container{
 		Service: "app", Image: "oci:" + dir + "/layout:v1", Command: []string{"sh", "-c"}, Args: []string{`echo $PATH "a b"`},
-		Env: []string{"PATH=$PATH:/x", "discovery.type=single"}, User: "1:2", Groups: []string{"7"}, Dir: "/w",
+		Env: []string{"PATH=$PATH:/x", "UNSET", "discovery.type=single"}, User: "1:2", Groups: []string{"7"}, Dir: "/w",
 		Hostname: "app.example", StopSignal: "SIGINT", StopTimeout: time.Minute, ReadOnly: true, NoTerminal: true,
 		DiskBytes: 32 << 30, ShmBytes: 64 << 20, Restart: "on-failure:3", ExtraHosts: []string{"x=10.0.0.1"},
 		Health:    spec.Health{Test: []string{"CMD-SHELL", "true"}, Interval: 2 * time.Second, Retries: 4},
@@ -126,6 +126,8 @@ configs: {inline: {content: "a\n"}}
 		Ports: []spec.Port{{Published: 7001, Target: 6379, Protocol: "tcp"}},
 	})
 	same(t, fmt.Sprint(app.MemoryBytes>>20, app.VCPUs, db.MemoryBytes>>20, db.VCPUs, db.OpenCPU), "1216 2 256 1 true")
+	same(t, p.HideSecrets(), true)
+	same(t, app.Container.Mounts[4].Content+app.Container.Mounts[6].Content, "a\n(hidden)")
 }
 
 func TestRead_NamesAndNetworks(t *testing.T) {
@@ -225,7 +227,7 @@ services:
       - ./sub:/sys/x #! needs its own
       - other:/x #! not declared
     ports: ["80:80"]
-    env_file: bad.env
+    env_file: [bad.env, open.env]
   b:
     extends: {file: sub/base.yaml, service: base}
     ports:
@@ -244,7 +246,9 @@ services:
       files: 3 #! is not one of
   c: #! neither image nor build
     scale: 2
-    ports: ["90:90"] #! 2 replicas
+    ports: ["90:90"] #! c-1 has port 90
+    expose: [22] #! logins
+    volumes: [./kept:/kept] #! c-1 has
     env_file: none #! no such file
     secrets: [s]
   e: {image: $IMAGE} #! $IMAGE is empty
@@ -252,7 +256,9 @@ volumes: {shared: {}}
 secrets:
   s: {external: true} #! secrets.s.external
 `,
-		"bad.env": "A=1\nB C=2 #! space\n",
+		"kept/.gitkeep": "",
+		"open.env":      "A='secret #! a quote is not closed\nB=1\n",
+		"bad.env":       "A=1\nB C=2 #! space\n",
 		"sub/base.yaml": `services:
   base: {extends: root}
   root:
@@ -288,7 +294,7 @@ func TestRead_WarnsOfWhatHasNoEffect(t *testing.T) {
     security_opt: [seccomp:unconfined]
     dns: 192.0.2.1 #! no effect
     extra_hosts: ["host.docker.internal:host-gateway"] #! this machine
-    volumes: [./conf:/conf, ./conf/a:/a]
+    volumes: [./conf:/conf]
   b:
     image: a
     volumes:

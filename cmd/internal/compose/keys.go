@@ -104,7 +104,7 @@ var rules = map[string][]rule{
 	},
 	"services.*.networks.*": {
 		{keys: "aliases ipv4_address mac_address priority use_service_name_alias"},
-		{treatment: harmless, keys: "gw_priority"},
+		{warned, "gw_priority", "the first card leads outside; priority chooses that", ""},
 		{refused, "ipv6_address", onlyIPv4, ""},
 		{refused, "interface_name link_local_ips driver_opts", "the cards are eth0 and so on, with one address each", ""},
 	},

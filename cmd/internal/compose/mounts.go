@@ -16,7 +16,7 @@ import (
 	"fermata/coordinator/spec"
 )
 
-const noSharing = "guests share no files"
+const secretsDir = "/run/secrets"
 
 func (r *reading) mounts(s types.ServiceConfig) (all []spec.Mount) {
 	for _, v := range s.Volumes {
@@ -32,7 +32,7 @@ func (r *reading) mounts(s types.ServiceConfig) (all []spec.Mount) {
 	}
 	for _, c := range s.Secrets {
 		at, content := serviceKey(s.Name, "secrets").item(c.Source), types.FileObjectConfig(r.model.Secrets[c.Source])
-		all = append(all, r.granted(at, "/run/secrets", types.FileReferenceConfig(c), content))
+		all = append(all, r.granted(at, secretsDir, types.FileReferenceConfig(c), content))
 	}
 	return slices.DeleteFunc(all, func(m spec.Mount) bool { return m.Type == "" }) // these have been reported
 }
@@ -132,10 +132,7 @@ func (r *reading) tmpfs(at key, m spec.Mount, options string) spec.Mount {
 
 // granted returns the mount of a config or secret. A relative target lies in dir.
 func (r *reading) granted(at key, dir string, to types.FileReferenceConfig, f types.FileObjectConfig) spec.Mount {
-	m := spec.Mount{Type: spec.MountBind, Target: cmp.Or(to.Target, to.Source)}
-	if !path.IsAbs(m.Target) {
-		m.Target = path.Join(dir, m.Target)
-	}
+	m := spec.Mount{Type: spec.MountBind, Target: targetOf(dir, to)}
 	switch _, set := r.model.Environment[f.Environment]; {
 	case f.Name == "":
 		r.refuse(at, "is not declared under %s", at[2])
@@ -152,45 +149,23 @@ func (r *reading) granted(at key, dir string, to types.FileReferenceConfig, f ty
 	return m
 }
 
-// checkSharing finds the directories in which one guest could write for another. If such a directory begins empty, that
-// is its only purpose. If not, it mostly has settings that nobody changes.
-func (r *reading) checkSharing(replicas []replica) {
-	type use struct {
-		types.ServiceVolumeConfig
-		service, guest string
+func targetOf(dir string, to types.FileReferenceConfig) string {
+	if path.IsAbs(to.Target) {
+		return path.Clean(to.Target)
 	}
-	var uses []use
-	for _, one := range replicas {
-		for _, v := range one.Volumes {
-			if v = r.settled(v); v.Type == types.VolumeTypeVolume {
-				v.Source = r.model.Volumes[v.Source].Name
-			}
-			if v.Source != "" && !ofHost(v.Source) && path.Ext(v.Source) != ".sock" && one.index < 2 {
-				v.Source = path.Clean(v.Source)
-				uses = append(uses, use{v, one.Name, r.guests[one.Name][one.index]})
-			}
-		}
-	}
-	told := map[string]bool{}
-	for i, u := range uses {
-		for _, earlier := range uses[:i] {
-			inner, outer := max(u.Source, earlier.Source), min(u.Source, earlier.Source)
-			if u.guest == earlier.guest || u.ReadOnly && earlier.ReadOnly || !within(inner, outer) || told[inner] {
-				continue
-			}
-			told[inner] = true
-			at := serviceKey(u.service, "volumes").item(u.Target)
-			switch entries, _ := os.ReadDir(inner); { // bind reports the error
-			case u.Type == types.VolumeTypeVolume || inner == outer && len(entries) == 0 && !isFile(inner):
-				r.refuse(at, "cannot work: %s has %s, too, but %s", earlier.guest, inner, noSharing)
-			case !isFile(inner):
-				r.warn(at, "%s has another copy of %s, and neither sees what the other writes", earlier.guest, inner)
-			}
-		}
-	}
+	return path.Join(dir, cmp.Or(to.Target, to.Source))
 }
 
-func isFile(name string) bool {
-	info, err := os.Stat(name)
-	return err == nil && !info.IsDir()
+// HideSecrets takes those that have come from variables out of Spec, and reports whether there were any.
+func (p *Project) HideSecrets() (found bool) {
+	for _, g := range p.Spec.Guests {
+		for _, secret := range p.model.Services[g.Container.Service].Secrets {
+			for i, m := range g.Container.Mounts {
+				if m.Content != "" && m.Target == targetOf(secretsDir, types.FileReferenceConfig(secret)) {
+					g.Container.Mounts[i].Content, found = "(hidden)", true
+				}
+			}
+		}
+	}
+	return found
 }

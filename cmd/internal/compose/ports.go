@@ -5,44 +5,49 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/compose-spec/compose-go/v2/types"
+
 	"fermata/coordinator/spec"
 )
 
-// loginPort belongs to the init of a guest.
-const loginPort = 22
-
-// ports returns those of a replica. Of a range on the host, each replica takes the next one.
-func (r *reading) ports(one replica) (all []spec.Port) {
-	for _, p := range one.Ports {
-		at := serviceKey(one.Name, "ports").item(fmt.Sprint(p.Target))
-		port := spec.Port{HostIP: p.HostIP, Target: p.Target, Protocol: strings.ToLower(p.Protocol)}
-		first, last, _ := strings.Cut(cmp.Or(p.Published, "0"), "-")
-		if port.Published = r.number(at, first, 10); port.Published != 0 {
-			port.Published += uint32(one.index)
-		}
-		switch {
-		case port.Published > r.number(at, cmp.Or(last, first), 10):
-			r.refuse(at, "%s is not enough for %d replicas; give a range, or no port of the host", p.Published,
-				len(r.guests[one.Name]))
-		case port.Target == loginPort && port.Protocol == "tcp":
-			r.refuse(at, "cannot work: a guest serves the logins of Fermata on this port")
-		default:
-			all = append(all, port)
+// publish gives the guests their ports. One with a range on the host gets the first that the project leaves free.
+func (r *reading) publish(replicas []replica, guests []spec.Guest) {
+	owners := map[spec.Port]string{} // by ports without a target
+	for _, ranges := range []bool{false, true} {
+		for i, one := range replicas {
+			for _, p := range one.Ports {
+				first, last, isRange := strings.Cut(cmp.Or(p.Published, "0"), "-")
+				if isRange != ranges {
+					continue
+				}
+				at := serviceKey(one.Name, "ports").item(fmt.Sprint(p.Target))
+				port := spec.Port{HostIP: p.HostIP, Published: r.number(at, first, 10), Protocol: strings.ToLower(p.Protocol)}
+				for end := r.number(at, cmp.Or(last, first), 10); owners[port] != "" && port.Published < end; {
+					port.Published++
+				}
+				if owners[port] != "" {
+					r.refuse(at, "%s has port %d of the host already", owners[port], port.Published)
+				} else if port.Published != 0 {
+					owners[port] = guests[i].Name
+				}
+				port.Target = p.Target
+				guests[i].Container.Ports = append(guests[i].Container.Ports, port)
+			}
 		}
 	}
-	return all
 }
 
-// checkPorts refuses a port of the host that two services want.
-func (r *reading) checkPorts(guests []spec.Guest) {
-	owners := map[spec.Port]string{}
-	for _, g := range guests {
-		for _, p := range g.Container.Ports {
-			at := serviceKey(g.Container.Service, "ports").item(fmt.Sprint(p.Target))
-			if p.Target = 0; owners[p] != "" && p.Published != 0 {
-				r.refuse(at, "%s has port %d of the host already", owners[p], p.Published)
-			}
-			owners[p] = g.Container.Service
+// checkLoginPort refuses a service whose clients would reach the init of its guest.
+func (r *reading) checkLoginPort(s types.ServiceConfig) {
+	const why = "cannot work: a guest serves the logins of Fermata on this port"
+	for _, p := range s.Ports {
+		if p.Target == 22 && strings.EqualFold(p.Protocol, "tcp") {
+			r.refuse(serviceKey(s.Name, "ports").item("22"), why)
+		}
+	}
+	for _, p := range s.Expose {
+		if p == "22" || p == "22/tcp" {
+			r.refuse(serviceKey(s.Name, "expose").item("22"), why)
 		}
 	}
 }

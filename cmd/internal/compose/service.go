@@ -23,8 +23,8 @@ const (
 )
 
 // guest describes the machine and the program of a replica.
-func (r *reading) guest(one replica, g *spec.Guest) {
-	s, c := one.ServiceConfig, g.Container
+func (r *reading) guest(s types.ServiceConfig, g *spec.Guest) {
+	c := g.Container
 	c.Service, c.Image, c.Env = s.Name, r.image(s), r.environment(s)
 	c.User, c.Groups, c.Dir, c.Hostname = s.User, s.GroupAdd, s.WorkingDir, s.Hostname
 	c.NoTerminal, c.StopSignal, c.Restart = !s.Tty && !s.StdinOpen, s.StopSignal, restartOf(s)
@@ -41,7 +41,7 @@ func (r *reading) guest(one replica, g *spec.Guest) {
 	}
 	c.Health, c.DependsOn = r.health(s), r.dependencies(s)
 	c.Mounts, c.ReadOnly, c.ShmBytes = r.mounts(s), s.ReadOnly, uint64(cmp.Or(s.ShmSize, dockerShm))
-	c.Ports, c.ExtraHosts = r.ports(one), r.extraHosts(s)
+	c.ExtraHosts = r.extraHosts(s)
 	c.Sysctls, c.Ulimits, c.Limits = s.Sysctls, ulimitsOf(s.Ulimits), limitsOf(s)
 	if size, given := s.StorageOpt["size"]; given {
 		c.DiskBytes = wholeSteps(r.size(serviceKey(s.Name, "storage_opt", "size"), size))

@@ -74,12 +74,17 @@ func (r *report) readVariables(f types.EnvFile, into, known types.Mapping) error
 	if err := dotenv.ParseWithFormat(strings.NewReader(text+"\n"), f.Path, into, known.Resolve, f.Format); err != nil {
 		m := regexp.MustCompile(`(?s)^(?:failed to read .*?: )?(?:line (\d+): )?(.*)`).FindStringSubmatch(err.Error())
 		line, _ := strconv.Atoi(m[1]) // it may be missing
-		refuse(max(line, 1), strings.TrimSpace(m[2]))
+		why := strings.TrimSpace(m[2])
+		if value, is := strings.CutPrefix(why, "unterminated quoted value "); is { // it may be a password
+			line, why = 1+strings.Count(text[:max(strings.LastIndex(text, value), 0)], "\n"), "a quote is not closed"
+		}
+		why, _, _ = strings.Cut(why, " in variable name ") // the whole line follows
+		refuse(max(line, 1), why)
 	}
 	return nil
 }
 
-// environment returns the variables of a service, as NAME=VALUE.
+// environment returns the variables of a service, as NAME=VALUE. A name alone unsets that of the image.
 func (r *reading) environment(s types.ServiceConfig) (all []string) {
 	own := s.Environment.Resolve(r.model.Environment.Resolve)
 	read, known := types.Mapping{}, r.model.Environment.Clone().Merge(own.ToMapping())
@@ -91,8 +96,9 @@ func (r *reading) environment(s types.ServiceConfig) (all []string) {
 	merged := read.ToMappingWithEquals().OverrideBy(own)
 	for _, name := range slices.Sorted(maps.Keys(merged)) {
 		if value := merged[name]; value != nil {
-			all = append(all, name+"="+*value)
+			name += "=" + *value
 		}
+		all = append(all, name)
 	}
 	return all
 }

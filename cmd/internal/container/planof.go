@@ -71,6 +71,9 @@ func planOf(g *spec.Guest, image cache.Entry, use plan.Use) (p plan.Plan, err er
 
 func environmentOf(c *spec.Container, image cache.Entry, use plan.Use) (plan.Environment, error) {
 	e := plan.Environment{OfImage: image.Process.Env, OfSpec: c.Env, Scripts: image.IsApptainer(), App: c.App}
+	if c.Service != "" {
+		e.OfImage, e.OfSpec = variablesOfService(c, e.OfImage)
+	}
 	if e.Scripts {
 		v := surroundings.Parse(c.Env)
 		e.App = cmp.Or(e.App, v["APPTAINER_APPNAME"], v["SINGULARITY_APPNAME"])
@@ -85,4 +88,16 @@ func environmentOf(c *spec.Container, image cache.Entry, use plan.Use) (plan.Env
 		e.Source, err = filepath.Abs(c.Image)
 	}
 	return e, err
+}
+
+// variablesOfService follows Docker, which names the terminal, and unsets a variable that is given without a value.
+func variablesOfService(c *spec.Container, image []string) (ofImage, ofSpec []string) {
+	if !c.NoTerminal {
+		ofImage = []string{"TERM=xterm"}
+	}
+	ofImage = slices.DeleteFunc(append(ofImage, image...), func(variable string) bool {
+		name, _, _ := strings.Cut(variable, "=")
+		return slices.Contains(c.Env, name)
+	})
+	return ofImage, slices.DeleteFunc(slices.Clone(c.Env), func(v string) bool { return !strings.Contains(v, "=") })
 }

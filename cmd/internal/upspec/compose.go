@@ -85,3 +85,10 @@ func (f *Files) Provide(ctx context.Context, env *app.Env) error {
 	}
 	return f.project.Provide(ctx, env.Stderr)
 }
+
+// HideSecrets makes what Read has returned fit for a log.
+func (f *Files) HideSecrets(env *app.Env) {
+	if f.project != nil && f.project.HideSecrets() {
+		env.Notice("the output lacks the contents of secrets")
+	}
+}
