@@ -51,7 +51,8 @@ name. The command waits only for guests that have cloud_init and a gateway.
 
 FILE may be a Compose file, and further ones override it. Each container becomes
 a guest, with 512 MiB unless it has a limit or --service-memory says otherwise.
-Your Docker or Podman builds the images that have the key build.
+Your Docker or Podman builds the images that have the key build. The command
+waits until all services are healthy or have completed, and names any that fail.
 
 A guest accepts logins before cloud-init has run its user data. The command says
 if that is still going on. With --wait-cloud-init, it waits for the end, and its
@@ -105,7 +106,7 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
 		if cloudInit && (len(guests) == 0 || unseen) {
 			return app.Usagef("--wait-cloud-init needs guests with cloud_init, and a gateway on a network of each")
 		}
-		containers := containersOf(s)
+		containers, services := containersOf(s), servicesOf(s)
 		canonical, err := o.toSend(c.Context(), &files, s)
 		if err != nil {
 			return err
@@ -119,7 +120,11 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
 				// Even if a recovery follows, its program would probably end again.
 				isContainer := func(_ *api.Cluster, g *api.GuestStatus) bool { return slices.Contains(containers, g.GetName()) }
 				err = access.Watching(c.Context(), conn, s.Name, isContainer, func(ctx context.Context) error {
-					return o.awaitBoot(ctx, conn, guests, timeout, cloudInit)
+					until := time.Now().Add(timeout)
+					if err := o.awaitBoot(ctx, conn, guests, timeout, cloudInit); err != nil {
+						return err
+					}
+					return o.awaitServices(ctx, conn, services, until)
 				})
 			}
 			if err != nil {
@@ -130,7 +135,7 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
 	}
 	c.Flags().AddFlagSet(described)
 	files.Add(c.Flags())
-	c.Flags().BoolVar(&waits, "wait", true, "wait for logins")
+	c.Flags().BoolVar(&waits, "wait", true, "wait for logins and services")
 	c.Flags().BoolVar(&cloudInit, "wait-cloud-init", false, "also wait for the end of cloud-init")
 	c.Flags().DurationVar(&timeout, "timeout", 10*time.Minute, "how long to wait")
 	return o.Follows(c)

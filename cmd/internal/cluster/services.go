@@ -1,0 +1,113 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fermata/cmd/internal/access"
+	"fermata/cmd/internal/container/plan"
+	"fermata/cmd/internal/remote"
+	"fermata/coordinator/spec"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+	"fermata/protocol/wait"
+)
+
+// forbearance is how long a service may be unhealthy. Docker allows nothing, but the times of a health check are meant
+// for a faster machine than an emulated one.
+const forbearance = time.Minute
+
+// service is a container whose guest outlives its program, so that a login proves little.
+type service struct {
+	access.Guest
+	session       *access.Session
+	ready, failed bool
+	said          string    // by its last check
+	wellAt        time.Time // when it was last not known to be unhealthy
+}
+
+func servicesOf(s *spec.Spec) (all []*service) {
+	for _, g := range s.Guests {
+		if g.Container != nil && g.Container.Restart != "" && s.HasLogin(g) {
+			all = append(all, &service{Guest: access.Guest{Cluster: s.Name, Name: g.Name}, said: "it has not answered"})
+		}
+	}
+	return all
+}
+
+func (s *service) check(ctx context.Context, conn *remote.Conn) {
+	var out strings.Builder
+	var status int
+	var err error
+	if s.session == nil {
+		s.session, err = access.Login(ctx, conn, s.Guest, "")
+	}
+	if err == nil {
+		status, err = s.session.Run(ctx, access.Quote(plan.Init, plan.HealthArgument), nil, &out, nil)
+	}
+	switch {
+	case ctx.Err() != nil:
+	case err != nil:
+		s.ready, s.said = false, text.OneLine(err)
+		s.logOut()
+	default:
+		s.ready, s.said = status == plan.HealthGood, strings.Join(strings.Fields(out.String()), " ")
+		if !strings.HasPrefix(s.said, plan.Unhealthy) || s.wellAt.IsZero() {
+			s.wellAt = time.Now()
+		}
+		s.failed = status == plan.HealthFailed || time.Since(s.wellAt) > forbearance
+	}
+}
+
+func (s *service) logOut() {
+	if s.session != nil {
+		_ = s.session.Close() // it has changed nothing
+		s.session = nil
+	}
+}
+
+// awaitServices waits until all are healthy or have completed, as "docker compose up --wait" does.
+func (o *operator) awaitServices(parent context.Context, conn *remote.Conn, all []*service, until time.Time) error {
+	ctx, cancel := context.WithDeadline(parent, until)
+	defer cancel()
+	for _, s := range all {
+		defer s.logOut()
+	}
+	waits, failed := func(s *service) bool { return !s.ready }, func(s *service) bool { return s.failed }
+	for len(all) > 0 {
+		last := !slices.ContainsFunc(all, waits) // the first may have failed while the others started
+		for _, s := range all {
+			if was := s.ready; last || !was {
+				if s.check(ctx, conn); s.ready && !was {
+					o.Env.Notice("%s is ready", s.Guest)
+				}
+			}
+		}
+		switch waiting := slices.ContainsFunc(all, waits); {
+		case parent.Err() != nil:
+			return context.Cause(parent)
+		case slices.ContainsFunc(all, failed):
+			return describeServices(all, failed, "has failed")
+		case !waiting && last:
+			return nil
+		case waiting && wait.For(ctx, time.Second) != nil && parent.Err() == nil:
+			return fault.Wrap(fault.Deadline, describeServices(all, waits, "is not ready in time"), "")
+		}
+	}
+	return nil
+}
+
+func describeServices(all []*service, concerned func(*service) bool, state string) error {
+	var each []string
+	for _, s := range all {
+		if concerned(s) {
+			each = append(each, fmt.Sprintf("service %s %s: %s", s.Name, state, text.Shown(text.Clip(s.said, 300))))
+		}
+	}
+	return fault.WithHint(errors.New("it keeps running, but "+strings.Join(each, "; ")),
+		"for a service's output, use fermata cluster console "+all[0].Cluster+" SERVICE")
+}
