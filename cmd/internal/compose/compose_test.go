@@ -152,7 +152,7 @@ networks:
 	}
 	same(t, got, []string{
 		"my-shop", "back 1500 172.18.0.0/24 false", "default 1400 172.19.0.0/16 true", "only-none 1500 172.20.0.0/16 false",
-		"my-db-2 172.18.0.2 [cn h My_DB cn.b h.b My_DB.b old sql]",
+		"my-db-2 172.18.0.2 [my_shop-My_DB-1 cn h My_DB my_shop-My_DB-1.b cn.b h.b My_DB.b old sql]",
 		"my-db 172.18.0.3 [my_shop-my-db-1 my-db my_shop-my-db-1.b my-db.b]",
 		"my-db 172.19.0.10 [my_shop-my-db-1 my-db my_shop-my-db-1.d my-db.d]",
 		"none 172.20.0.10 [my_shop-none-1 none]",

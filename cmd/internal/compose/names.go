@@ -71,7 +71,7 @@ func (r *reading) nameGuests() {
 // aliases returns the names that Docker's DNS has for a replica on a network.
 func (r *reading) aliases(s types.ServiceConfig, replica int, network string) []string {
 	own := orZero(s.Networks[network])
-	names := []string{cmp.Or(s.ContainerName, fmt.Sprintf("%s-%s-%d", r.model.Name, s.Name, replica+1)), s.Hostname}
+	names := []string{fmt.Sprintf("%s-%s-%d", r.model.Name, s.Name, replica+1), s.ContainerName, s.Hostname}
 	if own.UseServiceNameAlias == nil || *own.UseServiceNameAlias {
 		names = append(names, s.Name)
 	}
