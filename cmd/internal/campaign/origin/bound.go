@@ -15,8 +15,18 @@ import (
 // bound begins the key of a file or directory that a container gets a copy of.
 const bound = "bound path "
 
-// byProducts are the directories that change when somebody merely tests or commits a project.
-var byProducts = []string{".git", "__pycache__", ".pytest_cache", ".hypothesis"}
+// byProducts are the patterns of the names that change when somebody merely tests or commits a project.
+var byProducts = []string{
+	".git", "__pycache__", ".pytest_cache", ".hypothesis", ".coverage", ".coverage.*", "htmlcov", "cover*.out",
+	"coverage.xml", "junit*.xml", "report.xml", "TEST-*.xml",
+}
+
+func isByProduct(name string) bool {
+	return slices.ContainsFunc(byProducts, func(pattern string) bool {
+		matches, _ := filepath.Match(pattern, name) // the patterns are valid
+		return matches
+	})
+}
 
 func boundBy(c *spec.Container) (things []string) {
 	for _, m := range c.Mounts {
@@ -41,10 +51,12 @@ func readBound(ctx context.Context, top string) string {
 			return err
 		case info.IsDir():
 			_, lacks := os.Stat(filepath.Join(path, "trials.jsonl"))
-			if path != top && (lacks == nil || slices.Contains(byProducts, info.Name())) {
+			if path != top && (lacks == nil || isByProduct(info.Name())) {
 				return fs.SkipDir
 			}
 			return ctx.Err()
+		case path != top && isByProduct(info.Name()):
+			return nil
 		case info.Mode().IsRegular():
 			if content = read(ctx, nil, path); content == "" {
 				return fs.ErrPermission

@@ -12,7 +12,8 @@ import (
 func TestCompare_NoticesBoundFiles(t *testing.T) {
 	for change, want := range map[string]bool{
 		"echo 2 >d/a": true, "touch d/b": true, "rm d/a": true, "chmod +x d/a": true, "ln -sf b link": true,
-		"rm -r ../new": true, "touch d/a": false, "mkdir out __pycache__; touch out/trials.jsonl __pycache__/a": false,
+		"rm -r ../new": true, "touch d/a junit.xml .coverage": false,
+		"mkdir out __pycache__; touch out/trials.jsonl __pycache__/a": false,
 	} {
 		dir := t.TempDir()
 		run := func(script string) {
