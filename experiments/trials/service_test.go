@@ -106,7 +106,12 @@ func TestContainer_IsAService(t *testing.T) {
       limits: {memory: 32MiB, cpus: 0.9, pids: 50}
   - name: web
     nics: [{network: b}]
-    container: {image: image, command: [/serve], restart: no, health: false, depends_on: [{guest: db, condition: healthy}]}
+    container:
+      image: image
+      command: [/serve]
+      restart: no
+      health: false
+      depends_on: [{guest: db, condition: healthy}]
 `))
 	const db, web = "trial/db", "trial/web"
 	end := func(r *rig, guest string, status int) {
@@ -145,7 +150,8 @@ func TestContainer_IsAService(t *testing.T) {
 		const left = `find /dev/shm /conf/sub/memory -type f | sort; grep -c ':1F90 [0-9A-F:]* 06' /proc/net/tcp6; :`
 		r.wantOf(db, `touch /dev/shm/a /dev/shm/fermata-a /conf/sub/memory/a; `+
 			`cat /sys/fs/cgroup/program/cgroup.procs >/data/old; `+
-			`(printf 'GET /seed HTTP/1.0\r\n\r\n'; until grep -q ':1F90 [0-9A-F:]* 0[56]' /proc/net/tcp6; do sleep 0.1; done) | `+
+			`(printf 'GET /seed HTTP/1.0\r\n\r\n'; `+
+			`until grep -q ':1F90 [0-9A-F:]* 0[56]' /proc/net/tcp6; do sleep 0.1; done) | `+
 			`nc 127.0.0.1 8080 >/dev/null; `+left, 0, `^(/.*\n){4}1\n$`)
 		end(r, db, 3)
 		r.awaitOnConsole("db", "restarting: /serve has ended with status 3; it starts again in 100ms")
@@ -173,7 +179,10 @@ func TestContainer_IsAService(t *testing.T) {
 		r.awaitBoot(r.cluster)
 		r.awaitRuns(web, 3)
 		r.awaitRuns(db, 4)
-		r.wantOf(db, "cat /conf/hard; ls /empty", 0, `^changed\nnew\n$`)
+		r.wantOf(db, "cat /conf/hard /var/one; ls /empty", 0, `^changed\nchanged\nnew\n$`)
+		end(r, web, 0)
+		r.awaitOnConsole("web", "/serve has ended with status 0")
+		r.wantOf(web, askHealth+" && "+askHealth+" 8080", 3, `status 0\n.*port 8080`)
 	})
 }
 
@@ -182,8 +191,8 @@ func TestContainer_IsAService(t *testing.T) {
 func TestLong_Container_ServiceMeetsTrouble(t *testing.T) {
 	r := newContainerRig(t, 2)
 	r.writeServiceImage()
-	large := make([]byte, 300<<20)
-	_, _ = rand.Read(large) // it never fails
+	large := make([]byte, 200<<20) // more than the guest has memory
+	_, _ = rand.Read(large)        // it never fails
 	file := r.writeForAll("large", large)
 	r.must(nil, "cluster", "create", "-f", r.serviceFile(`
   - name: once
@@ -203,7 +212,8 @@ func TestLong_Container_ServiceMeetsTrouble(t *testing.T) {
 `))
 	r.must(nil, "cluster", "start", r.cluster)
 	cut := func(r *rig, guest string, flags ...string) {
-		r.must(nil, append([]string{"inject", r.cluster, "power-cut", "--guests", guest, "--for", "2s", "--wait"}, flags...)...)
+		inject := []string{"inject", r.cluster, "power-cut", "--guests", guest, "--for", "2s", "--wait"}
+		r.must(nil, append(inject, flags...)...)
 	}
 	said := func(r *rig, guest, text string) int {
 		console, err := r.Console(r.Context(), r.cluster, guest, 0)
@@ -243,7 +253,8 @@ func TestLong_Container_ServiceMeetsTrouble(t *testing.T) {
 				r.check(os.RemoveAll(filepath.Dir(root)))
 			}
 		}
-		if err := r.Command(r.Context(), r.Output(), nil, "restart", r.cluster); !strings.Contains(fmt.Sprint(err), "refill") {
+		err = r.Command(r.Context(), r.Output(), nil, "restart", r.cluster)
+		if !strings.Contains(fmt.Sprint(err), "refill") {
 			r.Errorf("a restart without the bound files says %v", err)
 		}
 		r.check(errors.Join(os.Rename(file, file+".old"), os.WriteFile(file, []byte("edited"), 0o644)))

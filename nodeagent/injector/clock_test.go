@@ -76,6 +76,8 @@ func (a *guestAgent) answer(line []byte) string {
 		if a.time.Store(req.Arguments.Time); a.noHwclock.Load() {
 			return refusal
 		}
+	default:
+		return refusal
 	}
 	return fmt.Sprintf(`{"return": %d}`, a.time.Load())
 }

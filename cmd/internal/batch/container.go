@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -106,9 +107,20 @@ func settingsOf(s *spec.Spec) string {
 			if c.App != "" || c.StopSignal != "" || c.StopTimeout != 0 { // the sums of older jobs lack these
 				_, _ = fmt.Fprintf(sum, "%q %q %d\n", c.App, c.StopSignal, c.StopTimeout)
 			}
+			if keys := serviceKeysOf(c); keys != serviceKeysOf(&spec.Container{}) { // likewise
+				_, _ = fmt.Fprintln(sum, keys)
+			}
 		}
 	}
 	return fmt.Sprintf("%x", sum.Sum(nil))
+}
+
+func serviceKeysOf(c *spec.Container) string {
+	written, _ := json.Marshal([]any{ // no valid value fails
+		c.NoEntrypoint, c.Restart, c.Health, c.Mounts, c.Hostname, c.ExtraHosts, c.Ulimits, c.Sysctls, c.ShmBytes, c.Groups,
+		c.Limits,
+	})
+	return string(written)
 }
 
 // containers is what an attempt knows about those of its job.

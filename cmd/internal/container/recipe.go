@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"fermata/cmd/internal/container/cache"
+	"fermata/cmd/internal/container/imagestore"
 	"fermata/cmd/internal/container/plan"
 	"fermata/cmd/internal/container/source"
 	"fermata/coordinator/spec"
@@ -82,6 +83,9 @@ var transport = regexp.MustCompile(`^(?:(oci|oci-archive|docker-archive):(?://)?
 
 // lastingName returns a name for an image that does not depend on the working directory, or on where a tag points.
 func lastingName(name, identity string) (string, error) {
+	if store, _, is := imagestore.Parse(name); is {
+		return store.Source("sha256:" + identity), nil
+	}
 	found := transport.FindStringSubmatch(name)
 	switch _, absent := os.Stat(name); {
 	case absent == nil || found == nil:

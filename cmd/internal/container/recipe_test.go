@@ -17,6 +17,7 @@ func TestLastingName_DependsOnNeitherDirectoryNorTag(t *testing.T) {
 	for name, want := range map[string]string{
 		"a.sif": dir + "/a.sif", "oci:a:1": "oci:" + dir + "/a:1", "docker-archive:///a.tar": "docker-archive:///a.tar",
 		"docker://localhost:5000/a:1": "docker://localhost:5000/a:1@sha256:ab",
+		"docker-daemon://a:1":         "docker-daemon://sha256:ab",
 		"docker://a@sha256:cd":        "docker://a@sha256:cd",
 	} {
 		if got, err := lastingName(name, "ab"); got != want || err != nil {

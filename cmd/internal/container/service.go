@@ -34,6 +34,7 @@ func planService(p *plan.Plan, c *spec.Container, image source.Service) error {
 		AfterSuccess: always, AfterFailure: always || policy == spec.RestartOnFailure, Limit: limit,
 		Stays: policy != "" && p.Use == plan.Service,
 	}
+	p.Restart.Once = p.Restart.Stays && len(c.Ports) == 0 // a server has never done its work
 	p.Health, p.Mounts = healthOf(c.Health, image), mountsOf(c, image)
 	for _, d := range c.DependsOn {
 		p.DependsOn = append(p.DependsOn,

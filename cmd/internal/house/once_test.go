@@ -51,6 +51,7 @@ var saidOnce = []struct {
 		"cmd/internal/container/cache/cache.go":          "renames a directory",
 		"cmd/internal/container/cache/boot.go":           "renames a symbolic link",
 		"cmd/internal/container/cache/refill.go":         "moves the output of a conversion",
+		"cmd/internal/container/pid1/mounts/store.go":    "renames a directory",
 		"cmd/internal/share/peer/names.go":               "carries out the rename of another guest",
 		"cmd/internal/setup/head.go":                     "renames a directory",
 		"cmd/internal/private/site.go":                   "renames a directory",

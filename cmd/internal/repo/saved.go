@@ -103,6 +103,10 @@ func (f *repositoryFlags) explainPurge(err error, m *manifest.Manifest) error {
 			continue
 		}
 		image := g.Disks[0].Path
+		if last := g.Disks[len(g.Disks)-1]; last.Name == spec.BindsDisk && provenance.IsCached(last.Path) &&
+			strings.Contains(err.Error(), last.Path) && !store.IsJobCluster(m.Cluster) {
+			image = last.Path // it has the same remedy
+		}
 		if !provenance.IsCached(image) || !strings.Contains(err.Error(), image) {
 			continue
 		}

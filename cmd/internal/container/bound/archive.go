@@ -11,6 +11,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -35,7 +36,8 @@ const (
 type archive struct {
 	entries []entry
 	bytes   int64
-	seen    map[inode]string // the first names of the present bind's files
+	seen    map[inode]string  // the first names of the present bind's files
+	shared  map[string]string // the names of the paths that further binds may lead to
 }
 
 type entry struct {
@@ -44,6 +46,23 @@ type entry struct {
 }
 
 type inode struct{ device, number uint64 }
+
+// list makes a bind that is part of another one a symbolic link to there, so that each sees the other's changes.
+func (a *archive) list(ctx context.Context, binds []spec.Mount) error {
+	a.seen, a.shared = map[inode]string{}, map[string]string{}
+	var order, lengths []int
+	for n, m := range binds {
+		top, _ := filepath.EvalSymlinks(m.Source) // addBind reports it
+		order, lengths = append(order, n), append(lengths, len(top))
+	}
+	slices.SortStableFunc(order, func(n, m int) int { return lengths[n] - lengths[m] })
+	for _, n := range order {
+		if err := a.addBind(ctx, Name(n), binds[n]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 func (a *archive) addBind(ctx context.Context, name string, m spec.Mount) error {
 	if m.Source == "" {
@@ -55,7 +74,12 @@ func (a *archive) addBind(ctx context.Context, name string, m spec.Mount) error 
 	}
 	clear(a.seen)
 	top, err := filepath.EvalSymlinks(m.Source)
-	if err == nil {
+	shares := m.Mode == nil && m.UID == nil && m.GID == nil
+	if other := a.shared[top]; shares && other != "" {
+		a.add(entry{Header: tar.Header{
+			Typeflag: tar.TypeSymlink, Name: name, Linkname: other, Mode: 0o777, ModTime: time.Unix(fixedTime, 0),
+		}})
+	} else if err == nil {
 		err = filepath.Walk(top, func(at string, info fs.FileInfo, err error) error {
 			switch {
 			case err != nil || ctx.Err() != nil:
@@ -65,7 +89,11 @@ func (a *archive) addBind(ctx context.Context, name string, m spec.Mount) error 
 			case len(a.entries) > rootfs.MaxEntries || a.bytes+info.Size() > rootfs.MaxBytes:
 				return fault.New(fault.Invalid, "it is larger than an image may be")
 			}
-			return a.addFile(path.Join(name, strings.TrimPrefix(at, top)), at, info)
+			name := path.Join(name, strings.TrimPrefix(at, top))
+			if shares && (info.IsDir() || info.Mode().IsRegular()) {
+				a.shared[at] = name
+			}
+			return a.addFile(name, at, info)
 		})
 	}
 	switch {

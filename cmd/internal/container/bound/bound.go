@@ -34,11 +34,9 @@ type image struct {
 
 // Open reads all files of some binds, to identify them.
 func Open(ctx context.Context, binds []spec.Mount) (source.Image, error) {
-	i := &image{archive: archive{seen: map[inode]string{}}}
-	for n, m := range binds {
-		if err := i.addBind(ctx, Name(n), m); err != nil {
-			return nil, err
-		}
+	i := &image{}
+	if err := i.list(ctx, binds); err != nil {
+		return nil, err
 	}
 	var err error
 	i.identity, err = i.digest(ctx, io.Discard, func(string, int64, int64) {})

@@ -82,7 +82,9 @@ func (g *guest) startProgram(in process.Starter) (*process.Process, error) {
 
 // tidy prepares for another run. The program's directories may have been in memory.
 func (g *guest) tidy() error {
-	leftover.Remove(g.Mounts)
+	if !g.Use.HasCommand() { // the command of a job goes on, and MPI keeps its state in these places
+		leftover.Remove(g.Mounts)
+	}
 	as := g.users.ofProgram()
 	_ = makeFor(as, cmp.Or(as.Home, "/"), false) // a container needs no home
 	return makeFor(as, as.Dir, false)

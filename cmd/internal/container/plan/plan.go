@@ -97,7 +97,7 @@ const (
 	HealthGood   = 0 // the program runs and passes, or it has ended for good with status 0
 	HealthNotYet = 1
 	HealthNoPort = 2 // it runs and has no check, but none of the ports listens
-	HealthFailed = 3 // it has ended for good with a failure, or a dependency has
+	HealthFailed = 3 // it has ended for good with a failure, or a dependency has; with ports, any last end counts
 )
 
 // Use says what a guest is for. That decides what happens when its program ends.

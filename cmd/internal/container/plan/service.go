@@ -8,6 +8,7 @@ type Restart struct {
 	AfterFailure bool `json:"after_failure"`
 	Limit        int  `json:"limit"` // of restarts in one boot; 0: none
 	Stays        bool `json:"stays"` // the guest outlives the last end of its program
+	Once         bool `json:"once"`  // after an end with status 0, later boots do not run it
 }
 
 // Health is a health check, with all defaults filled in.

@@ -9,8 +9,8 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// Service is what HEALTHCHECK, SHELL and VOLUME have left in the configuration of an image. Caches and recipes store its
-// JSON.
+// Service is what HEALTHCHECK, SHELL and VOLUME have left in the configuration of an image. Caches and recipes store
+// its JSON.
 type Service struct {
 	Health  Health   `json:"health,omitzero"`
 	Shell   []string `json:"shell,omitempty"`

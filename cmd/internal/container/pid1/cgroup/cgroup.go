@@ -65,6 +65,8 @@ func limit(controller string, most uint64) error {
 
 // Start starts a process in the group.
 func (g *Group) Start(c process.Command) (*process.Process, error) {
+	// This reads the beginning of the program. If execve had to wait for a disk that stalls, all of the init would.
+	c.As.CanStart(c.Args[0])
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if c.Cgroup = g.dir; c.Cgroup == nil {

@@ -22,6 +22,7 @@ type Report struct {
 	Reason    string
 	Detail    string // why the check has failed; it gets a line of its own, because it quotes the check
 	Unchecked bool   // the program runs, and that is all that is known
+	Completed bool   // it has ended for good with status 0
 }
 
 // Serve answers in the background, for ever.
@@ -72,7 +73,9 @@ func ask(args []string) (r Report, _ error) {
 	if err != nil {
 		return r, fmt.Errorf("ask the init: %w", err)
 	}
-	if r.Unchecked && len(ports) > 0 && !listens(ports) {
+	if r.Completed && len(ports) > 0 {
+		r = Report{Status: plan.HealthFailed, Reason: r.Reason + ", so nothing serves port " + strings.Join(args, " or ")}
+	} else if r.Unchecked && len(ports) > 0 && !listens(ports) {
 		r = Report{Status: plan.HealthNoPort, Reason: "nothing listens on port " + strings.Join(args, " or ")}
 	}
 	return r, nil

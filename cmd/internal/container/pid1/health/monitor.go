@@ -2,6 +2,8 @@
 package health
 
 import (
+	"cmp"
+	"errors"
 	"sync"
 	"time"
 
@@ -26,12 +28,17 @@ type Monitor struct {
 	Probe func() error
 	Ended <-chan struct{} // closed at the end of the run
 	Say   func(format string, args ...any)
+	// First says that the program may have to set itself up. Databases run a temporary server for that, which frequent
+	// checks would take for the real one. So Check runs none until a regular one has passed.
+	First bool
 
 	probing sync.Mutex // the authors of checks expect one at a time
 
 	mu       sync.Mutex
 	state    State // guarded by mu
 	failures int   // in a row; guarded by mu
+	passed   bool  // at some time; guarded by mu
+	last     error // the last result that has counted; guarded by mu
 }
 
 // Run checks regularly, until the run ends.
@@ -54,7 +61,7 @@ func (m *Monitor) Run() {
 		case <-time.After(pause):
 		}
 		counts := grace() <= 0
-		if err := m.Check(); err != nil && counts && m.note(err) {
+		if err := m.check(); err != nil && counts && m.note(err) {
 			m.Say("%s: %v", plan.Unhealthy, err)
 		}
 	}
@@ -62,6 +69,16 @@ func (m *Monitor) Run() {
 
 // Check checks now. A success counts like a regular one. A failure does not, or asking often would use up the retries.
 func (m *Monitor) Check() error {
+	m.mu.Lock()
+	passed, last := m.passed, m.last
+	m.mu.Unlock()
+	if m.First && !passed {
+		return cmp.Or(last, errors.New("no regular health check has passed so far"))
+	}
+	return m.check()
+}
+
+func (m *Monitor) check() error {
 	m.probing.Lock()
 	defer m.probing.Unlock()
 	err := m.Probe()
@@ -81,6 +98,7 @@ func (m *Monitor) note(result error) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	before := m.state
+	m.last, m.passed = result, m.passed || result == nil
 	if m.failures++; result == nil {
 		m.state, m.failures = Healthy, 0
 	} else if m.failures >= m.Plan.Retries {

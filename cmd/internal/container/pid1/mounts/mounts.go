@@ -29,8 +29,8 @@ func Attach(all []plan.Mount, store, bindsDisk string) error {
 	if err := fill(store, all, bindsDisk); err != nil {
 		return err
 	}
-	depth := func(m plan.Mount) int { return strings.Count(m.Target, "/") }
-	for _, m := range slices.SortedStableFunc(slices.Values(all), func(a, b plan.Mount) int { return depth(a) - depth(b) }) {
+	byDepth := func(a, b plan.Mount) int { return strings.Count(a.Target, "/") - strings.Count(b.Target, "/") }
+	for _, m := range slices.SortedStableFunc(slices.Values(all), byDepth) {
 		if err := attach(m, store); err != nil {
 			return fmt.Errorf("mount %s: %w", m.Target, err)
 		}
@@ -43,6 +43,9 @@ func attach(m plan.Mount, store string) error {
 		return attachTmpfs(m)
 	}
 	source := filepath.Join(store, m.Name)
+	if part, err := os.Readlink(source); err == nil { // of another bind, through which the program may have removed it
+		_ = os.MkdirAll(filepath.Join(store, part), 0o755) // as Docker does; it fails for a file that is there
+	}
 	var is, point unix.Stat_t
 	if err := unix.Stat(source, &is); err != nil {
 		return err

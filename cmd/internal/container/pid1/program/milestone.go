@@ -14,7 +14,7 @@ import (
 type milestone string
 
 const (
-	released  milestone = "dependencies-met"
+	started   milestone = "started"
 	completed milestone = "completed"
 )
 

@@ -76,6 +76,7 @@ func (s *Supervisor) now() state {
 // run is the time from one start of the program to its end.
 type run struct {
 	*process.Process
+	first     bool // of all boots
 	begun     time.Time
 	probation time.Duration   // until it has clearly outlived the run before it, if that has failed
 	group     *cgroup.Group   // nil: the kernel has none
@@ -104,22 +105,24 @@ func (s *Supervisor) Begin() *Outcome {
 		s.rest(depend.Unchecked, errNoProgram.Error())
 		return nil
 	}
-	isReleased, releasedErr := released.isIn(s.cfg.Dir)
+	hasStarted, startedErr := started.isIn(s.cfg.Dir)
 	isCompleted, completedErr := completed.isIn(s.cfg.Dir)
-	switch err := cmp.Or(releasedErr, completedErr); {
+	switch err := cmp.Or(startedErr, completedErr); {
 	case err != nil:
 		return Broken(err)
 	case isCompleted:
 		s.cfg.Say("%s", s.rest(depend.Completed, s.name()+" has ended with status 0 before this boot"))
-	case len(s.cfg.Plan.DependsOn) > 0 && !isReleased:
+	case hasStarted:
+		return s.start(&run{})
+	case len(s.cfg.Plan.DependsOn) > 0:
 		s.rest(depend.Waiting, s.name()+" waits for other guests")
 	default:
-		return s.start(0)
+		return s.startFirst()
 	}
 	return nil
 }
 
-// Run returns when the program will not run any more. The outcome is nil if there is nothing to do or to say about that.
+// Run returns when the program will not run any more. The outcome is nil if that calls for nothing.
 func (s *Supervisor) Run() *Outcome {
 	if s.Standing() == depend.Waiting {
 		if o := s.startBehindOthers(); o != nil {
@@ -141,17 +144,23 @@ func (s *Supervisor) startBehindOthers() *Outcome {
 		why := s.rest(depend.Unstartable, fmt.Sprintf("%s is not started: %v", s.name(), err))
 		return &Outcome{Status: NotSetUp, Reason: why}
 	}
-	if err := released.putIn(s.cfg.Dir); err != nil {
-		return Broken(err)
-	}
-	return s.start(0)
+	return s.startFirst()
 }
 
-func (s *Supervisor) start(probation time.Duration) *Outcome {
+func (s *Supervisor) startFirst() *Outcome {
+	if p := s.cfg.Plan; len(p.DependsOn) > 0 || len(p.Health.Command) > 0 { // for others, all starts are alike
+		if err := started.putIn(s.cfg.Dir); err != nil {
+			return Broken(err)
+		}
+	}
+	return s.start(&run{first: true})
+}
+
+func (s *Supervisor) start(r *run) *Outcome {
 	if s.now().stopped {
 		return nil
 	}
-	p, r, in := s.cfg.Plan, &run{probation: probation}, process.Starter(s.cfg.Table)
+	p, in := s.cfg.Plan, process.Starter(s.cfg.Table)
 	var err error
 	if r.group, err = cgroup.New(s.cfg.Table, p.Limits); err == nil {
 		in = r.group
@@ -165,7 +174,7 @@ func (s *Supervisor) start(probation time.Duration) *Outcome {
 	}
 	if r.begun = time.Now(); len(p.Health.Command) > 0 {
 		r.monitor = &health.Monitor{
-			Plan: p.Health, Ended: r.Done(), Say: s.cfg.Say,
+			Plan: p.Health, Ended: r.Done(), Say: s.cfg.Say, First: r.first,
 			Probe: func() error { return health.Probe(p.Health, s.cfg.As, in) },
 		}
 		go r.monitor.Run()
@@ -215,13 +224,12 @@ func (s *Supervisor) follow(r *run) *Outcome {
 	if err := s.cfg.Tidy(); err != nil {
 		return Broken(err)
 	}
-	return s.start(probation)
+	return s.start(&run{probation: probation})
 }
 
 // finish follows the last run. It does not wait for a disk after a failure, which has to be reported first.
 func (s *Supervisor) finish(r *run, o *Outcome) *Outcome {
-	stays := s.cfg.Plan.Restart.Stays
-	if stays {
+	if s.cfg.Plan.Restart.Stays {
 		if err := r.group.Kill(); err != nil {
 			s.cfg.Say("end the processes of %s: %v", s.name(), err)
 		}
@@ -230,7 +238,7 @@ func (s *Supervisor) finish(r *run, o *Outcome) *Outcome {
 		s.rest(depend.Failed, o.Reason)
 		return o
 	}
-	if stays {
+	if s.cfg.Plan.Restart.Once {
 		unix.Sync() // its results, because it will not make them again
 		if err := completed.putIn(s.cfg.Dir); err != nil {
 			s.cfg.Say("%v", err)

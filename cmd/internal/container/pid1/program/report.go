@@ -41,7 +41,7 @@ func (s *Supervisor) Examine() health.Report {
 	case failure != nil && r.monitor.State() == health.Unhealthy:
 		return health.Report{Status: plan.HealthNotYet, Reason: plan.Unhealthy, Detail: failure.Error()}
 	case failure != nil:
-		return health.Report{Status: plan.HealthNotYet, Reason: s.name() + " fails its health check", Detail: failure.Error()}
+		return health.Report{Status: plan.HealthNotYet, Reason: s.name() + " is not healthy yet", Detail: failure.Error()}
 	case r.monitor != nil:
 		return health.Report{Reason: s.name() + " runs, and passes its health check"}
 	case time.Since(r.begun) < r.probation: // a program that fails again and again also runs at times
@@ -53,8 +53,10 @@ func (s *Supervisor) Examine() health.Report {
 // report is for a program that does not run.
 func (s state) report() health.Report {
 	switch s.standing {
-	case depend.Completed, depend.Unchecked:
-		return health.Report{Reason: s.why, Unchecked: s.standing == depend.Unchecked}
+	case depend.Completed:
+		return health.Report{Reason: s.why, Completed: true}
+	case depend.Unchecked:
+		return health.Report{Reason: s.why, Unchecked: true}
 	case depend.Failed, depend.Unstartable:
 		return health.Report{Status: plan.HealthFailed, Reason: s.why}
 	default:
