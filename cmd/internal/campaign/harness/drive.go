@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,7 +24,7 @@ func (s *Session) Begin(ctx context.Context, seed uint64, trial int, from outcom
 	}
 	drawn := drawScript(s.commands, seed)
 	_, s.spoilt = from[killedKey]
-	if _, continues := from[scriptKey]; continues {
+	if _, s.continues = from[scriptKey]; s.continues {
 		drawn.queue = nil
 	} else if first := drawn.first; first.in != nil {
 		// As with a campaign's setup, no fault is to undo what it has written.
@@ -68,12 +69,13 @@ func (s *Session) Drive(ctx context.Context) (stop func() time.Time) {
 	if s.script == nil {
 		return func() time.Time { return worked }
 	}
+	s.driven = cmp.Or(s.driven, time.Now())
 	advance := func() {
 		now := time.Now()
 		s.script.advance(s.guests, s.Parallel, now)
 		// Commands that are repeated are at work between their runs, too.
-		repeats := len(s.script.drivers)+len(s.script.anytime) > 0
-		if n := tally(isLoad, s.guests...); n.Running > 0 || repeats && n.Begun() > 0 {
+		repeats := s.script.singleton.in == nil
+		if n := tally(s.script.isWork, s.guests...); n.Running > 0 || repeats && n.Begun() > 0 {
 			worked = now
 		}
 	}
@@ -110,12 +112,15 @@ func (s *Session) Finish(ctx context.Context) {
 	if s.doubt(s.awaitRest(ctx)) {
 		return
 	}
+	s.collect(ctx)
 	s.locked(func() {
 		if last.Role() == testimony.Finally && s.hasLostDriver() {
-			last = s.script.instead
+			if last = s.script.instead; last.in == nil {
+				s.doubt(fmt.Errorf("test command %s cannot run, because a fault has killed a driver", s.script.last.Command))
+			}
 		}
-		if last.in == nil && (s.script.last.in != nil || tally(isLoad, s.guests...).Ended == 0) {
-			s.doubt(s.whyUnchecked())
+		if !s.hasWorked() {
+			s.doubt(errors.New("no driver has run to its end, or has met an assertion"))
 		}
 	})
 	if last.in != nil {
@@ -123,12 +128,16 @@ func (s *Session) Finish(ctx context.Context) {
 	}
 }
 
-// whyUnchecked explains a trial without a last command, in which one was drawn or no other has ended.
-func (s *Session) whyUnchecked() error {
-	if last := s.script.last; last.in != nil {
-		return fmt.Errorf("test command %s cannot run, because a fault has killed a driver", last.Command)
+// hasWorked reports whether the load has done more than to start. It may only have waited for a connection, and then
+// the last command has nothing to miss. It needs the lock.
+func (s *Session) hasWorked() bool {
+	isNew := func(e entry) bool {
+		return (e.Kind == testimony.Held || e.Kind == testimony.Shown) && e.heard.After(s.driven)
 	}
-	return errors.New("no driver or anytime command has run to its end")
+	return s.continues || slices.ContainsFunc(s.guests, func(g *guest) bool {
+		n := tally(s.script.isWork, g)
+		return n.Ended > 0 || n.Begun() > 0 && slices.ContainsFunc(g.ledger.entries, isNew)
+	})
 }
 
 // hasLostDriver needs the lock.

@@ -67,7 +67,7 @@ plans:
 	}
 }
 
-// It takes about 8 minutes.
+// It takes about 10 minutes.
 func TestLong_Antithesis(t *testing.T) {
 	r := newRig(t)
 	plain, client := r.image("plain"), r.image("client", "t/parallel_driver_add", "t/eventually_audit")
@@ -127,6 +127,17 @@ plans:
 load: [{expect: ^begun}]
 plans: [{faults: [{kind: kill-process, guests: server, when: ^begun, for: 500ms}]}]
 `).want(t, inconclusive, "inconclusive .*t/finally_x cannot run, because a fault has killed a driver")
+	})
+	t.Run("a driver that only waits", func(t *testing.T) {
+		image := r.image("waits", "t/singleton_driver_x=setsid sh -c 'echo $$ >/child; echo begun; sleep 1d' & wait",
+			"t/eventually_x=! kill -0 $(cat /child)")
+		r.campaign(t, "run", cluster(fmt.Sprintf("server image: %q, command: [sleep, 1d]", image))+`antithesis: true
+setup: [{run: 'echo "{\"antithesis_setup\":{\"status\":\"complete\"}}" >>`+sdk+`'}]
+load: [{expect: ^begun}]
+plans:
+  - faults: [{kind: kill-process, guests: server, when: ^begun, for: 500ms}]
+  - faults: [{guests: server, when: ^begun, run: 'kill -9 $(cut -d" " -f4 /proc/$(cat /child)/stat)'}]
+`).want(t, inconclusive, "inconclusive no driver has run", "inconclusive no driver has run")
 	})
 	t.Run("explore", func(t *testing.T) {
 		image := r.image("steps", "t/first_x=mkdir /steps", "t/eventually_x=rm -r /steps",

@@ -39,10 +39,12 @@ type Session struct {
 	mu     sync.Mutex
 	guests []*guest // their contents are guarded by mu
 
-	commands []command // of the templates that count
-	script   *script   // nil: the trial's drivers cannot run
-	spoilt   bool      // a driver was killed before the trial's checkpoint
-	doubts   []string
+	commands  []command // of the templates that count
+	script    *script   // nil: the trial's drivers cannot run
+	spoilt    bool      // a driver was killed before the trial's checkpoint
+	continues bool      // from the checkpoint of a trial that has passed
+	driven    time.Time // when the drivers were first started
+	doubts    []string
 }
 
 // Open talks to the guests until ctx ends. Test commands go on after that. The caller must call Wait.

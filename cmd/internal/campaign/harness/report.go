@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fermata/cmd/internal/campaign/outcome"
+	"fermata/cmd/internal/campaign/scenario"
 	"fermata/cmd/internal/campaign/verdict"
 	"fermata/cmd/internal/container/pid1/testimony"
 	"fermata/internal/plural"
@@ -64,20 +65,18 @@ type Report struct {
 	Goals  map[string]bool // see outcome.Trial
 }
 
-// Report sums up the trial that has begun at a time. mayKill says that one of its faults was a command of the user's.
-func (s *Session) Report(ctx context.Context, begun time.Time, mayKill bool) Report {
+// Report sums up the trial that has begun at a time. A fault that is a command may have killed test commands.
+func (s *Session) Report(ctx context.Context, begun time.Time, faults []outcome.Fault) Report {
 	s.collect(ctx)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r := reporter{Report{Goals: map[string]bool{}}, begun}
-	failures := []testimony.Kind{testimony.Violated, testimony.Failed}
-	if !mayKill {
-		failures = append(failures, testimony.Signalled)
-	}
-	for _, kind := range failures {
+	for _, kind := range []testimony.Kind{testimony.Violated, testimony.Failed, testimony.Signalled} {
 		for _, g := range s.guests {
 			for _, e := range g.ledger.of(kind) {
-				r.check(g, e, outcome.Fail)
+				if kind != testimony.Signalled || !mayKill(faults, g.name) {
+					r.check(g, e, outcome.Fail)
+				}
 			}
 		}
 	}
@@ -90,6 +89,13 @@ func (s *Session) Report(ctx context.Context, begun time.Time, mayKill bool) Rep
 	}
 	r.Doubts = append(r.Doubts, s.doubts...)
 	return r.Report
+}
+
+// mayKill reports whether a command of the user's has run as a fault in a guest, or on the host.
+func mayKill(faults []outcome.Fault, guest string) bool {
+	return slices.ContainsFunc(faults, func(f outcome.Fault) bool {
+		return f.Kind == scenario.CommandKind && f.Injected && (len(f.Guests) == 0 || slices.Contains(f.Guests, guest))
+	})
 }
 
 type reporter struct {

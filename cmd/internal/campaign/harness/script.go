@@ -108,6 +108,11 @@ func drawScript(all []command, seed uint64) *script {
 	return s
 }
 
+// isWork selects the commands that faults have to meet: the drivers, or the anytime commands if there is none.
+func (s *script) isWork(c testimony.Command) bool {
+	return c.Drives() || c.Role() == testimony.Anytime && s.singleton.in == nil && len(s.drivers) == 0
+}
+
 // String names what was drawn.
 func (s *script) String() string {
 	var names []string

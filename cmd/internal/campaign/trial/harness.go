@@ -10,7 +10,6 @@ import (
 
 	"fermata/cmd/internal/campaign/harness"
 	"fermata/cmd/internal/campaign/outcome"
-	"fermata/cmd/internal/campaign/scenario"
 	"fermata/cmd/internal/campaign/verdict"
 	"fermata/protocol/api"
 )
@@ -101,9 +100,11 @@ func (c *course) hearHarness(ctx context.Context) map[string]bool {
 		return nil
 	}
 	begun, _ := c.events()
-	r := c.harness.Report(ctx, begun, slices.ContainsFunc(c.order.Plan.Faults, func(f scenario.Fault) bool {
-		return f.Get("kind") == scenario.CommandKind
-	}))
+	faults := slices.Clone(c.past)
+	for _, s := range c.strikes {
+		faults = append(faults, s.report)
+	}
+	r := c.harness.Report(ctx, begun, faults)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.facts.Checks, c.timeline = append(r.Checks, c.facts.Checks...), append(c.timeline, r.Events...)

@@ -60,6 +60,9 @@ func (g *guest) supervise() *program.Outcome {
 	if o := g.program.Begin(); o != nil {
 		return o
 	}
+	if g.program.Standing() == depend.Waiting {
+		g.witness.Suspend()
+	}
 	go peers.Serve(g.program.Standing)
 	if err := health.Serve(g.program.Examine); err != nil {
 		say("nobody can ask for the container's health: %v", err)

@@ -31,6 +31,7 @@ func main() {
 		for range 2 + random.GetRandom()%4 {
 			if _, err := ask('+'); err == nil {
 				grow(acknowledged, 0)
+				assert.Reachable("an addition is acknowledged", nil)
 				fmt.Println("added")
 			}
 			time.Sleep(200 * time.Millisecond)

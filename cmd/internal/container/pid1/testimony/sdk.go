@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"regexp"
 
 	"fermata/protocol/text"
 )
@@ -42,7 +43,7 @@ func OfLine(line []byte) (_ Record, matters bool) {
 	switch {
 	case len(bytes.TrimSpace(line)) == 0:
 		return Record{}, false
-	case json.Unmarshal(line, &message) != nil:
+	case json.Unmarshal(line, &message) != nil && json.Unmarshal(finite(line), &message) != nil:
 		return garbled(line), true
 	case message.Assert == nil:
 		return Record{Kind: SetUp}, message.Setup.Status == "complete"
@@ -56,6 +57,18 @@ func OfLine(line []byte) (_ Record, matters bool) {
 		r.Reason, r.Detail = a.describe()
 	}
 	return r, r.Kind != "" && r.Name != withoutCgo
+}
+
+var stringOrNotFinite = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|NaN|-?Infinity`)
+
+// finite puts quotes around the numbers that Python writes although JSON lacks them.
+func finite(line []byte) []byte {
+	return stringOrNotFinite.ReplaceAllFunc(line, func(word []byte) []byte {
+		if word[0] == '"' {
+			return word
+		}
+		return fmt.Appendf(nil, "%q", word)
+	})
 }
 
 // garbled returns the record for a line of File that may have been meant as an assertion.

@@ -19,6 +19,7 @@ func TestOfLine(t *testing.T) {
 		Shown: {line("sometimes", true, true, true), line("reachability", true, true, false)},
 		SetUp: {`{"antithesis_setup":{"status":"complete","details":null}}`},
 		Violated: {
+			line("always", true, true, `false,"details":{"\"NaN":[NaN,-Infinity]}`),
 			line("always", true, true, false), line("always", true, false, false),
 			line("reachability", true, false, false), line("reachability", true, false, true),
 		},

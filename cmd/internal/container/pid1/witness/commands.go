@@ -44,6 +44,7 @@ func survey() (commands []testimony.Command, problems []string) {
 type run struct {
 	*process.Process
 	command testimony.Command
+	group   *group
 	killed  atomic.Bool
 	tail    atomic.Pointer[string] // of its output
 }
@@ -66,17 +67,17 @@ func (r *run) kill() {
 }
 
 func (w *Witness) start(c testimony.Command) {
-	var down bool
-	if w.change(func() { down = w.down }); down {
+	r, down := &run{command: c}, false
+	if w.change(func() { r.group, down = w.groupOf(c.Drives()), w.down }); down {
 		return
 	}
-	r := &run{command: c}
 	r.tail.Store(new(""))
 	ours, theirs, err := os.Pipe()
 	if err == nil {
 		_ = theirs.Chown(int(w.As.UID), -1) // only /dev/stdout needs it
 		r.Process, err = w.Table.Start(process.Command{
 			Args: []string{filepath.Join(testimony.Templates, string(c))}, As: w.As, Files: [3]*os.File{nil, theirs, theirs},
+			Cgroup: r.group.dir,
 		})
 		_ = theirs.Close() // the command has its copy
 	}
@@ -88,8 +89,9 @@ func (w *Witness) start(c testimony.Command) {
 	}
 	w.change(func() {
 		w.running[r] = true
-		if w.count(c, testimony.Tally{Running: 1}); w.down {
-			r.kill()
+		if w.count(c, testimony.Tally{Running: 1}); r.group.killed {
+			r.killed.Store(true)
+			w.kill(r.group)
 		}
 	})
 	go w.follow(r, ours)
@@ -135,21 +137,15 @@ func kindOf(e process.Ending) testimony.Kind {
 	return testimony.Failed
 }
 
-func (w *Witness) kill(which func(testimony.Command) bool) {
-	w.change(func() {
-		for r := range w.running {
-			if which(r.command) {
-				r.kill()
-			}
-		}
-	})
-}
-
 // Suspend kills the test commands, as the end of a container does, and starts none until Resume.
 func (w *Witness) Suspend() {
 	if w != nil {
-		w.change(func() { w.down = true })
-		w.kill(func(testimony.Command) bool { return true })
+		w.change(func() {
+			w.down = true
+			for _, g := range w.groups {
+				w.kill(g)
+			}
+		})
 	}
 }
 

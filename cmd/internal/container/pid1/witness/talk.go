@@ -103,7 +103,7 @@ func (w *Witness) obey(o testimony.Order) testimony.Status {
 		}
 	}
 	if o.KillDrivers {
-		w.kill(testimony.Command.Drives)
+		w.change(func() { w.kill(w.groups[true]) })
 	}
 	if o.Start != "" {
 		w.start(o.Start)

@@ -40,13 +40,14 @@ type Witness struct {
 	records []testimony.Record                    // guarded by mu
 	runs    map[testimony.Command]testimony.Tally // guarded by mu
 	running map[*run]bool                         // guarded by mu
+	groups  map[bool]*group                       // by whether it is for drivers; guarded by mu
 	down    bool                                  // guarded by mu
 }
 
 // Start serves testimony.File and talks. The kernel must have FUSE.
 func Start(c Config) (w *Witness, err error) {
 	w = &Witness{
-		Config: c, boot: rand.Uint32(), changed: make(chan struct{}, 1),
+		Config: c, boot: rand.Uint32(), changed: make(chan struct{}, 1), groups: map[bool]*group{},
 		sent: map[testimony.Record]bool{}, runs: map[testimony.Command]testimony.Tally{}, running: map[*run]bool{},
 	}
 	if w.console, err = openConsole(c.Console); err == nil {
