@@ -17,6 +17,7 @@
 //
 //	container   containers as guests: their images, their cache, their init and their command
 //	access      logins to guests: commands, files and ports
+//	compose     the specification that a Compose file stands for
 //	upspec      the specification that a file, or the flags of "up" or of a job, stand for
 //	teardown    the removal of a cluster, for "down"
 //	publish     the ports of containers, open on the operator's machine

@@ -55,7 +55,7 @@ func (s *service) check(ctx context.Context, conn *remote.Conn) {
 		s.ready, s.said = false, text.OneLine(err)
 		s.logOut()
 	default:
-		s.ready, s.said = status == plan.HealthGood, strings.Join(strings.Fields(out.String()), " ")
+		s.ready, s.said = status == plan.HealthGood, strings.ReplaceAll(strings.TrimSpace(out.String()), "\n", ": ")
 		if !strings.HasPrefix(s.said, plan.Unhealthy) || s.wellAt.IsZero() {
 			s.wellAt = time.Now()
 		}

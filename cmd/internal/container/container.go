@@ -2,6 +2,7 @@
 //
 //	command     the command "container"
 //	source      reads images
+//	imagestore  asks Docker and Podman for theirs
 //	rootfs      flattens their layers
 //	bound       makes an image of the files that a container binds
 //	cache       keeps the results, and boot files

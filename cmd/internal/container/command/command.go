@@ -36,6 +36,8 @@ one of these:
   oci:PATH:TAG               one of several images in a layout or archive
   docker-archive:PATH:TAG    the same for "docker save"
   docker://NAME              in a registry, with TLS unless it is on loopback
+  docker-daemon://NAME       in your Docker
+  containers-storage://NAME  in your Podman
 
 A registry gets the credentials that Apptainer, Podman or Docker has for it. A
 tag always needs the registry, but a cached NAME@sha256:DIGEST does not. That is
