@@ -81,7 +81,8 @@ func (g *Gateway) dialGuest(ctx context.Context, from, to netip.AddrPort) (*gues
 	}
 	switch failure.(type) {
 	case nil, *tcpip.ErrConnectionReset, *tcpip.ErrAborted: // the guest may have accepted, spoken and gone already
-		return newGuestConn(&events, endpoint, from.Addr() == g.address), nil
+		// A forwarded connection has a chosen port. Faults count its probes as hits, so those must be rare.
+		return newGuestConn(&events, endpoint, from == netip.AddrPortFrom(g.address, 0)), nil
 	default:
 		endpoint.Close()
 		return nil, asError(failure)

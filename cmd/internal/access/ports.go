@@ -95,6 +95,13 @@ func IsRefusal(err error, port uint16) bool {
 	return strings.Contains(err.Error(), fmt.Sprint("port ", port)) && strings.HasSuffix(err.Error(), "connection refused")
 }
 
+// IsLoss reports whether a connection has ended because the guest has reset it, or was itself reset, stopped or rolled
+// back. The death of a gateway looks the same.
+func IsLoss(err error) bool {
+	return fault.ClassOf(err) == fault.Aborted || strings.Contains(err.Error(), "has reset the connection") ||
+		strings.Contains(err.Error(), "has rebooted or was reset")
+}
+
 // IsUnanswered reports whether the guest has neither accepted nor refused a connection in the time that it has.
 func IsUnanswered(err error) bool { return strings.Contains(err.Error(), "): no answer within ") }
 

@@ -11,6 +11,7 @@ import (
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/lab/control"
+	"fermata/cmd/internal/publish/keeper"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/teardown"
 	"fermata/cmd/internal/upspec"
@@ -26,6 +27,7 @@ func newClusterCommand(o *operator) *cobra.Command {
 		newClusterCreateCommand(o),
 		newClusterListCommand(o),
 		newClusterShowCommand(o),
+		newClusterPortsCommand(o),
 		newClusterStartCommand(o),
 		newClusterWaitCommand(o),
 		newClusterStopCommand(o),
@@ -38,6 +40,7 @@ func newClusterCommand(o *operator) *cobra.Command {
 
 func newClusterCreateCommand(o *operator) *cobra.Command {
 	var files upspec.Files
+	var ports keeper.Choice
 	c := &cobra.Command{
 		Use:   "create -f FILE",
 		Short: "Register a cluster without starting it",
@@ -55,7 +58,7 @@ FILE may also be a Compose file, as for "fermata up".`,
 				return err
 			}
 			warnOfFiles(c.Context(), o.Env, s)
-			data, err := o.toSend(c.Context(), &files, s)
+			data, err := o.toSend(c.Context(), &files, s, ports)
 			if err != nil {
 				return err
 			}
@@ -72,6 +75,7 @@ FILE may also be a Compose file, as for "fermata up".`,
 		},
 	}
 	files.Add(c.Flags())
+	addPortsFlag(c, &ports)
 	verb.Require(c, "file")
 	return o.Reads(c)
 }
@@ -107,7 +111,7 @@ func newClusterShowCommand(o *operator) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				return o.Print(view.OfCluster(cluster))
+				return o.printWithPorts(cluster, o.ports().Open(c.Context(), cluster))
 			})
 		},
 	})
@@ -144,7 +148,11 @@ func newClusterStartCommand(o *operator) *cobra.Command {
 			return o.Call(ctx, "start cluster "+args[0], func(conn *remote.Conn) error {
 				o.mentionCheckpoints(ctx, conn, args[0])
 				req := &api.StartClusterRequest{Name: args[0], On: where.guests, Disks: disks}
-				return o.printChanged(o.Follow(ctx, remote.Request(conn.StartCluster, req)))
+				event, err := o.Follow(ctx, remote.Request(conn.StartCluster, req))
+				if started := event.GetCluster(); err == nil && started != nil {
+					return o.printWithPorts(started, o.ports().Started(ctx, started))
+				}
+				return o.printChanged(event, err)
 			})
 		},
 	}
@@ -196,7 +204,11 @@ checkpoint is drained afterwards. Before you power nodes off, see in
 			return o.Call(c.Context(), "stop cluster "+args[0], func(conn *remote.Conn) error {
 				return orderly.before(c.Context(), o, conn, args[0], func(ctx context.Context) error {
 					req := &api.StopClusterRequest{Name: args[0]}
-					return o.printChanged(o.Follow(ctx, remote.Request(conn.StopCluster, req)))
+					event, err := o.Follow(ctx, remote.Request(conn.StopCluster, req))
+					if err == nil {
+						o.ports().Stopped(ctx, args[0])
+					}
+					return o.printChanged(event, err)
 				})
 			})
 		},
@@ -216,6 +228,12 @@ func (o *operator) printChanged(event *api.Event, err error) error {
 		return verb.WrongResult(event)
 	}
 	return o.Print(view.OfCluster(event.GetCluster()))
+}
+
+func (o *operator) printWithPorts(c *api.Cluster, open []view.Port) error {
+	doc := view.OfCluster(c)
+	doc.Ports = open
+	return o.Print(doc)
 }
 
 // drainBudget replaces the usual limit of a call that waits for a drain. The coordinator ends one that stalls.

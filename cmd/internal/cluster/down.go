@@ -71,6 +71,7 @@ been deleted is no error while its checkpoints or the history tell of it.
 			if err != nil {
 				return err
 			}
+			o.ports().Stopped(ctx, req.Cluster)
 			return o.Print(done)
 		})
 	}

@@ -32,6 +32,10 @@ cannot be done is refused. The kinds are:
 		kinds = append(kinds, k.Name)
 		long += fmt.Sprintf("\n  %-12s %-39s --%s", k.Name, k.Summary, strings.Join(k.Needs, " --"))
 	}
+	long += `
+
+In network faults, "host" in --guests or --to stands for the clients of
+published and forwarded ports. Logins are always spared.`
 	c := o.Reads(&cobra.Command{
 		Use:   "inject CLUSTER KIND",
 		Short: "Break the network, guests or disks of a cluster on purpose",

@@ -5,7 +5,6 @@ package cluster
 import (
 	"github.com/spf13/cobra"
 
-	"fermata/cmd/internal/publish"
 	"fermata/cmd/internal/verb"
 )
 
@@ -37,6 +36,7 @@ func Commands(o *verb.Operator, checkpoints ...*cobra.Command) []*cobra.Command 
 		newEventsCommand(op),
 		newOperationsCommand(op),
 		newUICommand(op),
-		publish.ApartCommand(),
+		newApartCommand(),
+		newKeeperCommand(op),
 	}
 }

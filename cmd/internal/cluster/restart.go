@@ -116,7 +116,9 @@ func (o *operator) putBack(ctx context.Context, do string, req *api.RestartReque
 		if event.GetRestart() == nil {
 			return verb.WrongResult(event)
 		}
-		return o.Print(view.OfRestartReport(event.GetRestart()))
+		doc := view.OfRestartReport(event.GetRestart())
+		doc.Ports = o.ports().Restarted(ctx, conn, req, event.GetRestart())
+		return o.Print(doc)
 	})
 }
 

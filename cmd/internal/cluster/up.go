@@ -17,10 +17,10 @@ import (
 	"fermata/cmd/internal/container"
 	"fermata/cmd/internal/container/plan"
 	"fermata/cmd/internal/lab/control"
+	"fermata/cmd/internal/publish/keeper"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/upspec"
 	"fermata/cmd/internal/verb"
-	"fermata/cmd/internal/view"
 	"fermata/coordinator/spec"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -30,6 +30,7 @@ import (
 func newUpCommand(o *operator) *cobra.Command {
 	var f upspec.Flags
 	var files upspec.Files
+	var ports keeper.Choice
 	var waits, cloudInit bool
 	var timeout time.Duration
 	c := &cobra.Command{
@@ -53,6 +54,10 @@ FILE may be a Compose file, and further ones override it. Each container becomes
 a guest, with 512 MiB unless it has a limit or --service-memory says otherwise.
 Your Docker or Podman builds the images that have the key build. The command
 waits until all services are healthy or have completed, and names any that fail.
+
+The ports of containers stay open on this machine while the cluster runs; see
+"fermata cluster ports". --ports free takes any free numbers instead of the
+given ones, and --ports none opens nothing. The cluster keeps this choice.
 
 A guest accepts logins before cloud-init has run its user data. The command says
 if that is still going on. With --wait-cloud-init, it waits for the end, and its
@@ -107,7 +112,7 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
 			return app.Usagef("--wait-cloud-init needs guests with cloud_init, and a gateway on a network of each")
 		}
 		containers, services := containersOf(s), servicesOf(s)
-		canonical, err := o.toSend(c.Context(), &files, s)
+		canonical, err := o.toSend(c.Context(), &files, s, ports)
 		if err != nil {
 			return err
 		}
@@ -130,12 +135,13 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
 			if err != nil {
 				return err
 			}
-			return o.Print(view.OfCluster(cluster))
+			return o.printWithPorts(cluster, o.ports().Open(c.Context(), cluster))
 		})
 	}
 	c.Flags().AddFlagSet(described)
 	files.Add(c.Flags())
 	c.Flags().BoolVar(&waits, "wait", true, "wait for logins and services")
+	addPortsFlag(c, &ports)
 	c.Flags().BoolVar(&cloudInit, "wait-cloud-init", false, "also wait for the end of cloud-init")
 	c.Flags().DurationVar(&timeout, "timeout", 10*time.Minute, "how long to wait")
 	return o.Follows(c)
@@ -200,16 +206,20 @@ func (o *operator) specToUp(ctx context.Context, f *upspec.Flags, described *pfl
 }
 
 // toSend returns the canonical form of an operator's specification, in which containers have become guests.
-func (o *operator) toSend(ctx context.Context, files *upspec.Files, s *spec.Spec) ([]byte, error) {
+func (o *operator) toSend(ctx context.Context, files *upspec.Files, s *spec.Spec, ports keeper.Choice) ([]byte, error) {
 	if err := control.Fit(o.Operator, s); err != nil {
 		return nil, err
 	}
 	if err := files.Provide(ctx, o.Env); err != nil {
 		return nil, app.Cause(ctx, err)
 	}
+	published := ports.Of(s)
 	caller := container.Caller{Env: o.Env, Remote: o.Remote, Progress: o.Progress}
 	if _, err := caller.Resolve(ctx, s, plan.Service); err != nil {
 		return nil, app.Cause(ctx, err)
+	}
+	if err := keeper.Record(s, published); err != nil {
+		return nil, err
 	}
 	return s.Encode()
 }
@@ -218,13 +228,18 @@ func (o *operator) toSend(ctx context.Context, files *upspec.Files, s *spec.Spec
 func (o *operator) createAndStart(ctx context.Context, conn *remote.Conn, name string,
 	canonical []byte) (*api.Cluster, error) {
 	o.Env.OnInterrupt("the start is abandoned, and guests that run already keep running")
-	_, err := conn.CreateCluster(ctx, &api.CreateClusterRequest{SpecYaml: canonical})
+	created, err := conn.CreateCluster(ctx, &api.CreateClusterRequest{SpecYaml: canonical})
 	if fault.ClassOf(err) == fault.Exists {
 		return nil, fault.WithHint(err, "choose another name, or use fermata cluster start or fermata cluster wait")
 	}
 	if err != nil {
 		return nil, err
 	}
+	reserved, err := o.ports().Reserve(ctx, created)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("%w, or give --ports free", err), forgetCluster(ctx, conn, name))
+	}
+	defer reserved.Close()
 	var watched bootWatch
 	event, err := o.Follow(ctx, func(ctx context.Context) (_ remote.Events, err error) {
 		watched.Events, err = conn.StartCluster(ctx, &api.StartClusterRequest{Name: name})
@@ -240,6 +255,9 @@ func (o *operator) createAndStart(ctx context.Context, conn *remote.Conn, name s
 	case watched.unbootable != nil:
 		return nil, fault.New(fault.Invalid, "guest %s: %s (the cluster stays until fermata down)",
 			text.Shown(watched.unbootable.GetGuest()), text.Shown(watched.unbootable.GetText()))
+	}
+	if err := o.ports().Keep(ctx, created, reserved); err != nil {
+		return nil, fmt.Errorf("it keeps running, but: %w", err)
 	}
 	return event.GetCluster(), nil
 }

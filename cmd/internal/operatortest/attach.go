@@ -113,6 +113,7 @@ func (s *Server) Attach(stream attach.Stream) error {
 	g.refusals[name]--
 	g.mu.Unlock()
 	first, port := &api.AttachReply{Keys: g.Keys.Marshal(), TakesEnd: true}, int(target.GetPort())
+	first.Udp = target.GetUdp() // the TCP port gets the datagrams as the call carries them
 	if target.GetConsole() {
 		port = int(g.ConsolePort.Load())
 	}

@@ -32,7 +32,7 @@ func openApart(ctx context.Context, cfg Config) (*Ports, error) {
 	ports, coordinators := slices.Clone(cfg.Ports), slices.Clone(cfg.Coordinators)
 	for _, c := range coordinators {
 		if _, inFileSystem := address.Unix(c); !inFileSystem {
-			ports = append(ports, Port{HostIP: "127.0.0.1", Coordinator: c})
+			ports = append(ports, Port{HostIP: "127.0.0.1", coordinator: c})
 		}
 	}
 	ns, sockets, err := onThread(ctx, ports)
@@ -43,7 +43,7 @@ func openApart(ctx context.Context, cfg Config) (*Ports, error) {
 		return nil, err
 	}
 	for _, p := range sockets.Ports[len(cfg.Ports):] {
-		coordinators[slices.Index(cfg.Coordinators, p.Coordinator)] = p.Local()
+		coordinators[slices.Index(cfg.Coordinators, p.coordinator)] = p.Local()
 		ns.env = []string{remote.EnvCoordinator + "=" + strings.Join(coordinators, ",")}
 	}
 	p, err := sockets.Serve(cfg)

@@ -15,7 +15,6 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
 	"fermata/protocol/fault"
@@ -85,7 +84,7 @@ func askChild(ctx context.Context, ports []Port) (*Sockets, error) {
 	if _ = far.Close(); err != nil { // nothing was written
 		return nil, fmt.Errorf("make a user namespace: %w", err)
 	}
-	s := &Sockets{}
+	s := &Sockets{Ports: slices.Clone(ports)} // the answer lacks their coordinators
 	if s.Files, err = receiveFiles(near); err != nil {
 		_ = child.Cancel() // it may have ended
 	}
@@ -125,14 +124,6 @@ func receiveFiles(channel *os.File) (files []*os.File, _ error) {
 				files = append(files, os.NewFile(uintptr(fd), "port"))
 			}
 		}
-	}
-}
-
-// ApartCommand returns the hidden command for ApartVerb.
-func ApartCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: ApartVerb, Short: "Open ports in new namespaces (started by a campaign)", Hidden: true, Args: cobra.NoArgs,
-		RunE: func(c *cobra.Command, _ []string) error { return ApartMain(c.Context()) },
 	}
 }
 

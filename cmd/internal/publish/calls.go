@@ -11,9 +11,17 @@ import (
 // maxCalls leaves room for logins among the 2,048 calls that a coordinator relays to one cluster. Further clients wait.
 const maxCalls = 1792
 
+// The coordinator reads etcd for each new call, and a burst of them would make those reads time out. So calls take
+// turns to begin. A turn is short, so that a silent guest does not hold up the clients of others.
+const (
+	maxTurns = 16
+	turnTime = 250 * time.Millisecond
+)
+
 // calls knows the connections to guests.
 type calls struct {
 	room    chan struct{} // has an element for each
+	turns   chan struct{} // likewise for those that are beginning
 	reached atomic.Uint64
 
 	mu          sync.Mutex
@@ -49,6 +57,21 @@ func (c *calls) run(ctx context.Context, guest string, carry func(context.Contex
 	case <-ctx.Done():
 	}
 	return nil
+}
+
+// takeTurn returns when a call may begin, or ctx has ended.
+func (c *calls) takeTurn(ctx context.Context) (done func()) {
+	select {
+	case c.turns <- struct{}{}:
+	case <-ctx.Done():
+		return func() {}
+	}
+	timer := time.AfterFunc(turnTime, func() { <-c.turns })
+	return func() {
+		if timer.Stop() {
+			<-c.turns
+		}
+	}
 }
 
 func (c *calls) end(guests []string) {

@@ -15,7 +15,7 @@ const (
 	UDP = "udp"
 )
 
-// Port is a port of this machine that leads to one of a guest.
+// Port is a port of this machine that leads to one of a guest. Checkpoints store it as JSON.
 type Port struct {
 	Guest     string
 	Service   string // of a Compose file; may be empty
@@ -24,7 +24,7 @@ type Port struct {
 	Target    uint16
 	Protocol  string // empty: TCP
 
-	Coordinator string `json:",omitempty"` // to which it leads instead of a guest; only Open sets it
+	coordinator string // to which it leads instead of a guest
 }
 
 // Of returns the ports of a specification whose containers have not been resolved.
@@ -50,8 +50,8 @@ func (p Port) Local() string {
 
 // failure names the port in an error.
 func (p Port) failure(err error) error {
-	if p.Coordinator != "" {
-		return fmt.Errorf("lead to coordinator %s: %w", p.Coordinator, err)
+	if p.coordinator != "" {
+		return fmt.Errorf("lead to coordinator %s: %w", p.coordinator, err)
 	}
 	return fmt.Errorf("publish port %d/%s of %s: %w", p.Target, cmp.Or(p.Protocol, TCP), p.Guest, err)
 }

@@ -26,7 +26,7 @@ type Config struct {
 	// Coordinators are the addresses of Operator, which fermata can then still reach from that namespace.
 	Coordinators []string
 
-	// Failed, if set, learns why a client could not be connected, unless its guest has refused it or is silent.
+	// Failed, if set, learns of connections that have failed on their way, and not because of their guest or client.
 	// It may be called concurrently.
 	Failed func(error)
 }
@@ -61,9 +61,11 @@ func (s *Sockets) Serve(cfg Config) (*Ports, error) {
 	if cfg.Failed == nil {
 		cfg.Failed = func(error) {}
 	}
-	cfg.Ports = slices.DeleteFunc(slices.Clone(s.Ports), func(p Port) bool { return p.Coordinator != "" })
+	cfg.Ports = slices.DeleteFunc(slices.Clone(s.Ports), func(p Port) bool { return p.coordinator != "" })
 	ctx, stop := context.WithCancel(context.Background())
-	p := &Ports{cfg: cfg, stop: stop, calls: calls{room: make(chan struct{}, maxCalls), open: map[*call]bool{}}}
+	p := &Ports{cfg: cfg, stop: stop, calls: calls{
+		room: make(chan struct{}, maxCalls), turns: make(chan struct{}, maxTurns), open: map[*call]bool{},
+	}}
 	for i, file := range s.Files {
 		if port := s.Ports[s.PortOf[i]]; port.Protocol == UDP {
 			socket, err := net.FilePacketConn(file)

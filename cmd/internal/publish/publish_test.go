@@ -21,6 +21,7 @@ import (
 	"fermata/cmd/internal/remote"
 	"fermata/protocol/fault"
 	"fermata/protocol/mustrun"
+	"fermata/protocol/wait/waittest"
 )
 
 // The test binary is also the child of Open, a client, and an ordinary user's fermata.
@@ -232,14 +233,9 @@ func runApart(coordinator, service string) (err error) {
 func TestOpen_Apart(t *testing.T) {
 	mustrun.Need(t, mustrun.NetNS)
 	cfg, _ := newConfig(t)
-	coordinator := listen(t, func(c net.Conn) { // another user cannot reach its socket
-		if server, err := net.Dial("unix", strings.TrimPrefix(cfg.Coordinators[0], "unix:")); err == nil {
-			go func() { _, _ = io.Copy(c, server) }()
-			_, _ = io.Copy(server, c)
-			_ = server.Close()
-		}
-	})
-	self, err := os.Open("/proc/self/exe") // nor this binary, but for its descriptor
+	// Another user can reach neither the socket of the coordinator nor the path of this binary.
+	coordinator := listen(t, func(c net.Conn) { relay(c, cfg.Coordinators[0]) })
+	self, err := os.Open("/proc/self/exe")
 	must(t, err)
 	defer func() { must(t, self.Close()) }()
 	for _, id := range []uint32{0, 4242} {
@@ -254,5 +250,67 @@ func TestOpen_Apart(t *testing.T) {
 		if said, err := cmd.CombinedOutput(); !strings.Contains(string(said), want) {
 			t.Errorf("user %d: %s (%v), want %s", id, said, err, want)
 		}
+	}
+}
+
+// The service repeats the bytes of each call, and so its datagrams.
+func TestPorts_AnswerEachClientOfUDP(t *testing.T) {
+	cfg, _ := newConfig(t)
+	echo := listen(t, func(c net.Conn) { _, _ = io.Copy(c, c) })
+	cfg.Ports = []publish.Port{{Guest: "a", Target: uint16(echo.Port), Protocol: publish.UDP}}
+	ports, buf := open(t, cfg), make([]byte, 1<<16)
+	clients := make([]net.Conn, 260) // more than have a call at a time
+	for i := range len(clients) + 2 {
+		if i < len(clients) {
+			c, err := net.Dial("udp", ports.Bound()[0].Local())
+			must(t, err)
+			t.Cleanup(func() { must(t, c.Close()) })
+			clients[i] = c
+		}
+		c, sent := clients[i%len(clients)], bytes.Repeat([]byte{byte(i)}, 200*i)
+		_, err := c.Write(sent)
+		must(t, errors.Join(err, c.SetDeadline(time.Now().Add(time.Minute))))
+		if n, err := c.Read(buf); err != nil || !bytes.Equal(buf[:n], sent) {
+			t.Fatalf("client %d has got %d bytes, %v", i, n, err)
+		}
+	}
+}
+
+func TestPorts_ReportALostCoordinatorButNoResetOfAGuest(t *testing.T) {
+	cfg, _ := newConfig(t)
+	failures := make(chan error, 2)
+	cfg.Failed = func(err error) { failures <- err }
+	cfg.Ports[1].Target = uint16(listen(t, func(c net.Conn) {
+		_, _ = c.Write([]byte{'!'})
+		_, _ = c.Read(make([]byte, 1))
+		_ = c.(*net.TCPConn).SetLinger(0)
+	}).Port)
+	ways := make(chan net.Conn, 1)
+	conn, err := dial(t.Context(), listen(t, func(c net.Conn) {
+		ways <- c
+		relay(c, cfg.Coordinators[0])
+	}).String())
+	must(t, err)
+	defer func() { must(t, conn.Close()) }()
+	cfg.Operator = conn
+	ports := open(t, cfg)
+	if exchange(ports.Bound()[1].Local(), 1) == nil {
+		t.Error("the guest's reset is lost")
+	}
+	c, err := greeted(ports.Bound()[0].Local())
+	must(t, err)
+	must(t, (<-ways).Close())
+	waittest.Until(t, time.Minute, "a failure", func() bool { return len(failures) > 0 })
+	if err := <-failures; !strings.Contains(err.Error(), " of a: ") {
+		t.Errorf("got %v", err)
+	}
+	must(t, c.Close())
+}
+
+func relay(c net.Conn, coordinator string) {
+	if server, err := net.Dial("unix", strings.TrimPrefix(coordinator, "unix:")); err == nil {
+		go func() { _, _ = io.Copy(c, server) }()
+		_, _ = io.Copy(server, c)
+		_ = server.Close()
 	}
 }

@@ -18,8 +18,8 @@ const (
 func (p *Ports) serveTCP(ctx context.Context, port Port, l *net.TCPListener) {
 	failed := func(err error) { p.cfg.Failed(port.failure(err)) }
 	err := access.Accept(ctx, l, failed, func(ctx context.Context, client *tcpend.Conn) error {
-		if port.Coordinator != "" {
-			toCoordinator(ctx, client, port.Coordinator)
+		if port.coordinator != "" {
+			toCoordinator(ctx, client, port.coordinator)
 			return nil
 		}
 		return p.calls.run(ctx, port.Guest, func(ctx context.Context) error { return p.toGuest(ctx, client, port) })
@@ -31,12 +31,13 @@ func (p *Ports) serveTCP(ctx context.Context, port Port, l *net.TCPListener) {
 
 // toGuest tries again only if the guest is silent. After other errors, a request could cross a rollback.
 func (p *Ports) toGuest(ctx context.Context, client *tcpend.Conn, port Port) error {
-	to := access.Guest{Cluster: p.cfg.Cluster, Name: port.Guest}
 	for begun := time.Now(); time.Since(begun) < connectTime; {
-		switch guest, err := access.DialForwarded(ctx, p.cfg.Operator, to, port.Target); {
+		switch guest, err := p.dial(ctx, port); {
 		case err == nil:
 			p.calls.reached.Add(1)
-			_ = tcpend.Splice(ctx, guest, watched{client, &p.calls}, spliceBytes) // the client has got the reset
+			if err := tcpend.Splice(ctx, guest, watched{client, &p.calls}, spliceBytes); err != nil && !access.IsLoss(err) {
+				return err
+			}
 			return nil
 		case access.IsRefusal(err, port.Target):
 			client.Decline()
@@ -46,6 +47,11 @@ func (p *Ports) toGuest(ctx context.Context, client *tcpend.Conn, port Port) err
 		}
 	}
 	return nil
+}
+
+func (p *Ports) dial(ctx context.Context, port Port) (tcpend.End, error) {
+	defer p.calls.takeTurn(ctx)()
+	return access.DialForwarded(ctx, p.cfg.Operator, access.Guest{Cluster: p.cfg.Cluster, Name: port.Guest}, port.Target)
 }
 
 // watched is a client whose bytes count as activity.

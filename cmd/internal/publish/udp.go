@@ -74,10 +74,11 @@ func (p *Ports) serveUDP(ctx context.Context, port Port, socket *net.UDPConn) {
 }
 
 func (p *Ports) carry(ctx context.Context, f *flow, port Port, socket *net.UDPConn) error {
+	dialled := p.calls.takeTurn(ctx)
 	conn, err := attach.Dial(ctx, p.cfg.Operator, &api.AttachTarget{
 		Cluster: p.cfg.Cluster, Guest: port.Guest, Port: uint32(port.Target), Udp: true,
 	})
-	if err != nil {
+	if dialled(); err != nil {
 		return err
 	}
 	p.calls.reached.Add(1)

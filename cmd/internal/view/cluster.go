@@ -33,6 +33,8 @@ type Cluster struct {
 	Recovery  Recovery `json:"recovery"`
 	Job       *Job     `json:"job,omitempty"`  // only for the cluster of a batch job
 	Tier      *Tier    `json:"tier,omitempty"` // only for a cluster with transient checkpoints
+
+	Ports []Port `json:"ports,omitempty"` // that are open on this machine
 }
 
 // Job is the batch job that has a cluster, or had it last.
@@ -273,6 +275,9 @@ func (c Cluster) WriteTable(w io.Writer) error {
 		}
 	}
 	if err := writeNICs(w, c.Guests); err != nil {
+		return err
+	}
+	if err := writePorts(w, c.Ports); err != nil {
 		return err
 	}
 	if err := writeRefusals(w, c.Guests); err != nil || len(c.Uplinks) == 0 {

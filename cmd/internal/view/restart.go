@@ -37,6 +37,8 @@ type Restart struct {
 	Steps      []Step      `json:"steps"`       // what RestartMS consists of, in order
 	ResidentMS float64     `json:"resident_ms"` // from the request until all memory was loaded; 0: that was not awaited
 	Loads      []GuestLoad `json:"loads"`
+
+	Ports []Port `json:"ports,omitempty"` // that are open on this machine
 }
 
 // Assignment says on which node a guest is restored.
@@ -108,7 +110,7 @@ func (d Restart) WriteTable(w io.Writer) error {
 			rows.Add(a.Guest, a.Node, render.Bytes(a.MemoryBytes), a.VCPUs)
 		}
 	}
-	if err := errors.Join(section(w, rows), d.writeLoads(w)); err != nil {
+	if err := errors.Join(section(w, rows), d.writeLoads(w), writePorts(w, d.Ports)); err != nil {
 		return err
 	}
 	return writeDisks(w, d.Plan, func(a Assignment) (string, []GuestDisk) { return a.Guest, a.Disks })
