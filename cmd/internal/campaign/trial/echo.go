@@ -44,11 +44,12 @@ type echoes struct {
 	known    int            // lines of the keyboard that are in due
 	due      map[string]int // how many echoes of a line are still to come
 	rest     string         // of an echo that was broken
+	torn     map[string]int // how much of a line that is due may have been shown between the output of programs
 }
 
 // echoesAfter is for a reader that begins when so many lines had been typed.
 func (k *keyboard) echoesAfter(earlier int) *echoes {
-	e := &echoes{keyboard: k, known: earlier, due: map[string]int{}}
+	e := &echoes{keyboard: k, known: earlier, due: map[string]int{}, torn: map[string]int{}}
 	for _, line := range k.typed()[:earlier] {
 		e.due[line] = 0
 	}
@@ -91,10 +92,45 @@ func (e *echoes) strip(line string) (output string, echo bool) {
 		return "", true
 	}
 	if longest == "" {
+		if e.endsTorn(shown) {
+			return "", true
+		}
 		return line, false
 	}
 	e.due[longest]--
 	return strings.TrimSuffix(shown, longest), true
+}
+
+// endsTorn follows echoes into which a program has printed its lines, and reports whether a line is the end of one. The
+// earlier pieces count as output, because until then they may be an answer that repeats a part of its request.
+func (e *echoes) endsTorn(line string) bool {
+	for typed, due := range e.due {
+		shown := e.torn[typed]
+		if delete(e.torn, typed); due == 0 {
+			continue
+		}
+		if shown > 0 && line != "" && strings.HasSuffix(typed, line) && len(typed)-len(line) <= shown {
+			e.due[typed]--
+			return true
+		}
+		for at := range shown + 1 { // the output may have begun like the next piece
+			shown = max(shown, at+commonPrefix(line, typed[at:]))
+		}
+		for _, prompt := range promptEnd.FindAllStringIndex(line, -1) {
+			shown = max(shown, commonPrefix(line[prompt[1]:], typed))
+		}
+		if shown < len(typed) { // or no piece remains, and what looks like one is output
+			e.torn[typed] = shown
+		}
+	}
+	return false
+}
+
+func commonPrefix(a, b string) (n int) {
+	for n < min(len(a), len(b)) && a[n] == b[n] {
+		n++
+	}
+	return n
 }
 
 // begins reports whether the text after a prompt is a typed line or, if it may be broken, the beginning of one. Of
