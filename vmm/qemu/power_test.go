@@ -191,20 +191,20 @@ func cutsAgain(v *victim) {
 // does a flush, and the second only counts one.
 func meetsAFlushInFlight(v *victim) {
 	ctx, disks := v.t.Context(), v.Disks()
-	for _, own := range []bool{true, false} {
+	for _, c := range []struct{ own, keep, doubt bool }{{true, false, false}, {false, false, true}, {true, true, true}} {
 		b := v.begin(disk.Fault{Effect: disk.Watch})
 		mark, err := disks.MarkPower(ctx, "data")
 		must(v.t, err)
 		v.io("write -P 12 1M 4k", "flush")
 		must(v.t, disks.AroundStop(ctx, func() error {
-			if own {
+			if c.own {
 				v.io("aio_flush")
 			}
 			v.io("write -P 13 1028k 4k")
 			return v.Command(ctx, "stop", nil)
 		}))
-		if damage, err := disks.Cut(ctx, mark, disk.Tear{}); err != nil || damage.Incomplete == own {
-			v.t.Errorf("%+v, %v; the flush was the guest's: %t", damage, err, own)
+		if damage, err := disks.Cut(ctx, mark, disk.Tear{Keep: c.keep}); err != nil || damage.Incomplete != c.doubt {
+			v.t.Errorf("%+v: %+v, %v", c, damage, err)
 		}
 		v.end(b)
 		content, _ := v.checkpoint(nothing, nothing)

@@ -90,8 +90,9 @@ func (d *Disks) Cut(ctx context.Context, m Mark, t Tear) (damage Damage, err err
 				}
 			}
 			// If the guest has completed a flush while the power was failing, the doubt concerns only what it has
-			// written in those moments. The cut has still lost all that was at risk when it began.
-			damage.Incomplete = !sure && flushes == m.flushes
+			// written in those moments. The cut has still lost all that was at risk when it began. But who keeps the
+			// writes needs all of them.
+			damage.Incomplete = !sure && (flushes == m.flushes || t.Keep)
 			damage.Loss, err = r.rewrite(ctx, log, cut, whole)
 			return err
 		})

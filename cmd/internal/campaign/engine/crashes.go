@@ -22,6 +22,9 @@ const stateLabel = "crash state "
 // clearTime limits the end of an instant's faults after an interrupt.
 const clearTime = 30 * time.Second
 
+// cutTries limits the runs of a plan whose cut falls short. A guest that flushes all the time may need several.
+const cutTries = 5
+
 // CrashLimits say when the checking of crash states ends.
 type CrashLimits struct {
 	States   int // in all, apart from those that narrow a failure down
@@ -186,12 +189,16 @@ type instant struct {
 // reach runs a plan until its power cut. That trial is stored only if it has not passed, and so takes no number if it
 // passes at once.
 func (in *instant) reach(ctx context.Context, p scenario.Plan) (err error) {
-	for again := true; again && err == nil; {
+	for again, try := true, 1; again && err == nil; try++ {
+		in.at = trial.Instant{}
 		last, _ := in.Results.Last()
 		o := trial.Order{Number: last + 1, Plan: p, Root: in.Results.Path, Keep: true, Faultless: in.faultless.known()}
 		in.cut, err = in.still.runAs(ctx, trial.UntilCut(in.number, &in.at), in.Results.State.Checkpoint, o)
 		if err != nil || in.cut.Verdict == outcome.Pass {
 			return err
+		}
+		if in.cut.Verdict == outcome.Inconclusive && in.at.Short && try < cutTries {
+			continue
 		}
 		in.Results.Reserve()
 		again, err = in.prove(ctx, in.still, &in.cut) // which may have ended the instant

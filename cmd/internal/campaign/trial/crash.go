@@ -21,6 +21,7 @@ import (
 type Instant struct {
 	Guest  string
 	Writes []outcome.Write // that it has not flushed
+	Short  bool            // some may be missing, because the cut has met a flush
 	Typed  []string        // see outcome.CrashState
 }
 
@@ -69,7 +70,7 @@ func UntilCut(number int, at *Instant) Way {
 	}
 }
 
-// standStill pauses the other guests as soon as the power has failed, halts the load, and ends all other faults. It
+// standStill pauses the other guests as soon as the power has failed, halts the load, and ends their faults. It
 // returns the guests that still run, because the load has to be ended there.
 func (c *course) standStill(ctx context.Context, cut *strike, at *Instant, halt func()) (awake []string, _ error) {
 	defer halt()
@@ -116,18 +117,20 @@ func (c *course) pause(ctx context.Context, guests []string) (refused []string, 
 	return refused, err
 }
 
-// awaitCut waits until a power cut has struck, and returns the IDs of all active faults.
+// awaitCut waits until a power cut has struck, and returns the IDs of the active faults of guests and disks. Those on
+// the wire can stay, because no checkpoint has them, and guests that still run must not catch up with each other.
 func (c *course) awaitCut(ctx context.Context, id string, at *Instant) (active []string, _ error) {
 	err := wait.Backoff(ctx, 5*time.Millisecond, longestPause, func() (done bool, _ error) {
 		all, err := c.Operator.ListInjections(ctx, &api.ListInjectionsRequest{Cluster: c.Cluster})
 		active, at.Writes = nil, nil
 		for _, in := range all.GetInjections() {
-			if in.GetActive() {
+			if in.GetActive() && injection.PlaceOf(in.GetFault()) != injection.Wire {
 				active = append(active, in.GetId())
 			}
 			if in.GetId() != id {
 				continue
 			}
+			at.Short = len(in.GetShortfalls()) > 0
 			done = in.GetHits() > 0 || !in.GetActive() || len(in.GetFailures()) > 0
 			for i, w := range in.GetUnflushed() {
 				at.Writes = append(at.Writes,
