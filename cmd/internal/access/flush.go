@@ -14,7 +14,7 @@ import (
 
 // flushScript flushes only the files that it gets, if it can open them: to flush more could hide what a program under
 // test has forgotten to. Without any, it flushes everything.
-const flushScript = `command -v sync >/dev/null || exit 0; for f; do [ -r "$f" ] || exec sync; done; sync "$@"`
+const flushScript = `for f; do [ -r "$f" ] || exec sync; done; sync "$@"`
 
 // mostFlushBytes bounds the names for flushScript. They fit into an ssh packet, and for more, one sync is faster.
 const mostFlushBytes = 6 << 10
@@ -28,7 +28,8 @@ func (g inGuest) flush(ctx context.Context, entries []entry) error {
 	var said beginning
 	command := append([]string{"sh", "-c", flushScript, "sh"}, toFlush(home, entries)...)
 	status, err := g.session.Run(ctx, Quote(command...), nil, io.Discard, &said)
-	if err == nil && status != 0 {
+	const notFound = 127
+	if err == nil && status != 0 && status != notFound {
 		err = fault.New(fault.Aborted, "the guest cannot write the copy to its disk: sync has ended with status %d: %s",
 			status, text.Shown(strings.TrimSpace(string(said))))
 	}

@@ -43,7 +43,8 @@ keeps its permissions, except that only its owner may write. Symbolic links
 inside directories are copied as links, and hard links as separate files.
 Patterns match as in a shell, so * does not match names that begin with a dot.
 The copy is flushed to the disk, so that it survives a crash. For that, a guest
-needs the command sync.`,
+needs the command sync. In a trial of a campaign, no guest is flushed, because
+that would also save the writes of the program under test.`,
 		Example: `  fermata cp ./solver sim:/opt/
   fermata cp 'sim/g1:/scratch/*.h5' results/
   fermata cp sim:/var/log/solver.log logs`,
@@ -53,6 +54,9 @@ needs the command sync.`,
 			if err != nil {
 				return err
 			}
+			// A flush reaches the whole disk, and would save what a program under test has not flushed. 0 is the setup.
+			trial := o.Env.Getenv("FERMATA_TRIAL")
+			plan.flush = trial == "" || trial == "0"
 			o.Env.OnInterrupt("unfinished files are removed; the guests keep running")
 			return o.Call(c.Context(), "copy to "+args[len(args)-1], func(conn *remote.Conn) error {
 				doc, err := o.copy(c.Context(), conn, plan)
@@ -68,9 +72,10 @@ needs the command sync.`,
 // copyPlan is what the arguments of "cp" ask for.
 type copyPlan struct {
 	access.Selection
-	out  bool // of the guests
-	from []string
-	to   string
+	out   bool // of the guests
+	from  []string
+	to    string
+	flush bool
 }
 
 // splitPlace splits an argument into its guests, which are empty for this machine, and its path.
@@ -154,7 +159,7 @@ func (p copyPlan) with(ctx context.Context, conn *remote.Conn, g access.Guest, s
 	}
 	defer func() { _ = s.Close() }()
 	if !p.out {
-		copied, err := s.CopyIn(ctx, p.from, p.to, access.CopyOptions{Progress: show, Flush: true})
+		copied, err := s.CopyIn(ctx, p.from, p.to, access.CopyOptions{Progress: show, Flush: p.flush})
 		if fault.ClassOf(err) == fault.NoSpace {
 			err = fault.WithHint(err, access.LargerDisk)
 		}
