@@ -146,7 +146,7 @@ func TestPython(t *testing.T) {
 	u.pytest("test_shop.py", "tests/test_client.py")
 }
 
-// TestLong_Pytest runs pytest with workers, signals and mistakes. It takes about 2 minutes.
+// TestLong_Pytest runs pytest with Compose files, workers, signals and mistakes. It takes about 2 minutes.
 func TestLong_Pytest(t *testing.T) {
 	newUser(t).pytest("tests/test_plugin.py")
 }

@@ -3,6 +3,7 @@
 import os
 import re
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -96,6 +97,33 @@ def test_each_worker_has_its_own_cluster() -> None:
     Path("below").mkdir()
     assert "2 passed" in run("-n2", "--dist=each", "..", cwd="below")
     assert len(noted()) == 2 and not noted() & stored()
+
+
+@pytest.mark.parametrize("workers", [0, 1])
+def test_compose_file(pytestconfig: pytest.Config, workers: int) -> None:
+    """The service is healthy at the checkpoint. Its port is published, but a worker leaves that number to others."""
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        port = other.getsockname()[1]
+        if not workers:
+            other.close()
+        Path("compose.yaml").write_text(f"""
+services:
+  web:
+    image: oci:{pytestconfig.rootpath}/busybox
+    command: sh -c 'sleep 5; echo open >/tmp/index.html; httpd -f -h /tmp'
+    healthcheck: {{test: wget -O- 127.0.0.1, interval: 1s, retries: 600}}
+    ports: ["127.0.0.1:{port}:80"]
+""")
+        Path("test_it.py").write_text(f"""
+import pytest, urllib.request
+@pytest.mark.parametrize("turn", [1, 2])
+def test_page(fermata_cluster, turn):
+    with fermata_cluster.forward("web", 80) as (_, forwarded):
+        assert b"open" in urllib.request.urlopen("http://127.0.0.1:%d" % {"forwarded" if workers else port}).read()
+    fermata_cluster.exec("web", "rm /tmp/index.html")
+""")
+        said = run(f"-n{workers}", "--fermata-file=compose.yaml")
+    assert "2 passed" in said and ("other numbers" in said) == bool(workers)
 
 
 def test_checkpoint_is_copied(fermata_cluster: Cluster) -> None:

@@ -56,7 +56,7 @@ class Cluster:
         return self._program.call("checkpoint", self.name, *([f"--label={label}"] if label else [])).get("id", str)
 
     def rollback(self, checkpoint: str = "latest") -> None:
-        """Returns to a checkpoint, which ends all faults and resets forwarded connections."""
+        """Returns to a checkpoint, which ends the faults injected since then, and resets forwarded connections."""
         self._program.call("rollback", self.name, f"--from={checkpoint}")
 
     def exec(

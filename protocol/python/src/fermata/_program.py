@@ -23,13 +23,15 @@ _GRACE_SECONDS = 30
 # These scripts wait for a line, or for the end of their input, which also comes if Python is killed.
 # The first then ends its command.
 _UNTIL_LINE = 'exec 3<&0; { read -r _ <&3; kill 0; } >/dev/null & exec "$@" 3<&-'
-# The second then runs it, and again while an interrupted operation keeps the cluster busy (status 6).
+# The second then runs it, and again while an interrupted operation keeps the cluster busy (status 6). It gives a
+# coordinator that does not answer (7, 13) fewer tries.
 _AFTER_LINE = """
 read -r _
 tries=0
 until "$@" </dev/null; do
     status=$?
-    [ $status = 6 ] && [ $((tries += 1)) -lt 600 ] || exit $status
+    case $status in 6) most=600 ;; 7 | 13) most=10 ;; *) most=0 ;; esac
+    [ $((tries += 1)) -lt $most ] || exit $status
     sleep 0.5
 done
 """

@@ -7,8 +7,9 @@ for one of the fixtures.
 from __future__ import annotations
 
 import shlex
+import warnings
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 
 import pytest
 
@@ -28,6 +29,15 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         parser.addini(f"fermata_{name}", text)
 
 
+@contextmanager
+def _renumbered(client: Client, temporary: AbstractContextManager[Cluster]) -> Iterator[Cluster]:
+    """Warns if the cluster publishes ports. A test that names their numbers could pass against another server."""
+    with temporary as cluster:
+        if client.call("cluster", "ports", cluster.name, "--open")["ports"]:
+            warnings.warn("fermata: published ports have other numbers than in the file; use fermata_cluster.forward")
+        yield cluster
+
+
 def _configured(config: pytest.Config, client: Client) -> AbstractContextManager[Cluster]:
     base = config.invocation_params.dir
     file: str | None = config.getoption("fermata_file")
@@ -38,9 +48,11 @@ def _configured(config: pytest.Config, client: Client) -> AbstractContextManager
         flags = config.getini("fermata_flags") if flags is None else flags
         base = config.inipath.parent if config.inipath else base
     if file and not checkpoint:
+        if hasattr(config, "workerinput"):  # all workers of xdist would want the same numbers
+            return _renumbered(client, client.up(base / file, "--ports=free", *shlex.split(flags or "")))
         return client.up(base / file, *shlex.split(flags or ""))
     if checkpoint and not file:
-        return client.branch(checkpoint, *shlex.split(flags or ""))
+        return _renumbered(client, client.branch(checkpoint, *shlex.split(flags or "")))
     pytest.fail(
         "give either --fermata-file or --fermata-checkpoint, or set fermata_file or fermata_checkpoint in pytest.ini",
         pytrace=False,
@@ -66,7 +78,7 @@ def fermata_session(pytestconfig: pytest.Config, fermata_client: Client) -> Iter
 
 @pytest.fixture(scope="session")
 def fermata_start(fermata_session: Cluster) -> str:
-    """The ID of the checkpoint at which each test begins."""
+    """The ID of the checkpoint at which each test begins. Ask for it before you change fermata_session."""
     return fermata_session.checkpoint(label="pytest")  # no policy deletes a checkpoint with a label
 
 
