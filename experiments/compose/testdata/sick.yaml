@@ -1,0 +1,3 @@
+name: sick
+services:
+  broken: {image: shop/look, pull_policy: never, healthcheck: {test: "echo no quorum; false", retries: 1}}
