@@ -265,7 +265,7 @@ secrets:
     image: a
     gpus: all #! services.b.gpus
 `,
-		"sub/more.yaml": "services:\n  d: {image: a}\n---\nservices:\n  d:\n    network_mode: host #! services.d.network_mode",
+		"sub/more.yaml": "services:\n  d: {image: a}\n---\nservices:\n  d:\n    network_mode: host #! d.network_mode",
 		"last.yaml":     "services:\n  a:\n    devices: !reset []\n    platform: linux/arm64 #! services.a.platform",
 	}
 	_, err := readIn(t, all, Flags{Overrides: []string{"last.yaml"}})
