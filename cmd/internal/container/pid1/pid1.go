@@ -145,7 +145,7 @@ func (g *guest) setUp() error {
 	if g.changes, err = enterImage(g.Plan); err != nil {
 		return err
 	}
-	if g.Use.HasCommand() {
+	if g.Use.HasCommand() || g.Restart.Stays { // scripts and health checks start many programs
 		spareEmulator()
 	}
 	s, err := readSeed()

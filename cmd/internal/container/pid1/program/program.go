@@ -112,9 +112,9 @@ func (s *Supervisor) Begin() *Outcome {
 		return Broken(err)
 	case isCompleted:
 		s.cfg.Say("%s", s.rest(depend.Completed, s.name()+" has ended with status 0 before this boot"))
-	case hasStarted:
+	case hasStarted && (s.cfg.Plan.Restart.AfterFailure || len(s.cfg.Plan.DependsOn) == 0):
 		return s.start(&run{})
-	case len(s.cfg.Plan.DependsOn) > 0:
+	case len(s.cfg.Plan.DependsOn) > 0: // as "docker compose start" does, because nothing would start it again
 		s.rest(depend.Waiting, s.name()+" waits for other guests")
 	default:
 		return s.startFirst()
@@ -143,6 +143,11 @@ func (s *Supervisor) startBehindOthers() *Outcome {
 	}); err != nil {
 		why := s.rest(depend.Unstartable, fmt.Sprintf("%s is not started: %v", s.name(), err))
 		return &Outcome{Status: NotSetUp, Reason: why}
+	}
+	if hasStarted, err := started.isIn(s.cfg.Dir); err != nil {
+		return Broken(err)
+	} else if hasStarted {
+		return s.start(&run{})
 	}
 	return s.startFirst()
 }
