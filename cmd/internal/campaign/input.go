@@ -31,7 +31,7 @@ type runFlags struct {
 
 func (r *runFlags) add(c *cobra.Command) {
 	r.fileFlags.add(c)
-	r.compose.Add(c.Flags())
+	verb.ComposeFlags(c.Flags(), &r.compose)
 	c.Flags().IntVar(&r.plans, "plans", 0, "draw `N` plans instead of the file's number")
 	c.Flags().IntVar(&r.repeat, "repeat", 0, "give each plan `N` trials instead")
 }

@@ -50,7 +50,7 @@ builds and pulls nothing, and so names all images as those of registries.`,
 			return err
 		},
 	}
-	files.Add(c.Flags())
+	verb.FileFlags(c.Flags(), &files)
 	verb.Require(c, "file")
 	return o.Reads(c)
 }

@@ -74,7 +74,7 @@ FILE may also be a Compose file, as for "fermata up".`,
 			})
 		},
 	}
-	files.Add(c.Flags())
+	verb.FileFlags(c.Flags(), &files)
 	addPortsFlag(c, &ports)
 	verb.Require(c, "file")
 	return o.Reads(c)

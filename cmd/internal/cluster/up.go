@@ -139,7 +139,7 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
 		})
 	}
 	c.Flags().AddFlagSet(described)
-	files.Add(c.Flags())
+	verb.FileFlags(c.Flags(), &files)
 	c.Flags().BoolVar(&waits, "wait", true, "wait for logins and services")
 	addPortsFlag(c, &ports)
 	c.Flags().BoolVar(&cloudInit, "wait-cloud-init", false, "also wait for the end of cloud-init")

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
-	"github.com/spf13/pflag"
 
 	"fermata/protocol/fault"
 	"fermata/protocol/typed"
@@ -24,29 +23,17 @@ type Flags struct {
 	NoBuild                       bool
 }
 
-// Add declares the flags.
-func (f *Flags) Add(set *pflag.FlagSet) {
-	set.StringArrayVar(&f.Profiles, "profile", nil, "Compose: also start this `profile`")
-	set.StringArrayVar(&f.EnvFiles, "env-file", nil, "Compose: read this `file` instead of .env")
-	set.StringArrayVar(&f.Overrides, "override", nil, "Compose: merge this `file` into it")
-	set.StringArrayVar(&f.Scale, "scale", nil, "Compose: replicas, as `SERVICE=N`")
-	set.StringArrayVar(&f.Memory, "service-memory", nil, "Compose: memory, as [SERVICE=]`SIZE`")
-	set.StringArrayVar(&f.VCPUs, "service-vcpus", nil, "Compose: processors, as [SERVICE=]`N`")
-	set.StringVar(&f.CPU, "service-cpu", "", "Compose: CPU `model` of QEMU, or host")
-	set.BoolVar(&f.NoBuild, "no-build", false, "Compose: use the images that exist")
-}
-
 // Given returns one of the flags that have been given, such as --profile, or nothing.
 func (f Flags) Given() (flag string) {
-	var bound Flags
-	set := pflag.NewFlagSet("", pflag.ContinueOnError)
-	bound.Add(set)
-	bound = f
-	set.VisitAll(func(one *pflag.Flag) {
-		if one.Value.String() != one.DefValue {
-			flag = "--" + one.Name
+	for name, given := range map[string]bool{
+		"--profile": f.Profiles != nil, "--env-file": f.EnvFiles != nil, "--override": f.Overrides != nil,
+		"--scale": f.Scale != nil, "--service-memory": f.Memory != nil, "--service-vcpus": f.VCPUs != nil,
+		"--service-cpu": f.CPU != "", "--no-build": f.NoBuild,
+	} {
+		if given {
+			flag = max(flag, name)
 		}
-	})
+	}
 	return flag
 }
 

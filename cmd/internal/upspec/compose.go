@@ -5,8 +5,6 @@ import (
 	"os"
 	"strings"
 
-	"github.com/spf13/pflag"
-
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/compose"
 	"fermata/coordinator/spec"
@@ -15,8 +13,8 @@ import (
 
 // Files holds the flags that name a specification, or the files of a Compose project.
 type Files struct {
-	names   fileNames
-	flags   compose.Flags
+	Names   fileNames
+	Compose compose.Flags
 	project *compose.Project // nil unless Read has found one
 }
 
@@ -27,18 +25,12 @@ func (f *fileNames) Set(name string) error { *f = append(*f, name); return nil }
 func (f *fileNames) String() string        { return strings.Join(*f, " ") }
 func (*fileNames) Type() string            { return "string" }
 
-// Add declares the flags.
-func (f *Files) Add(set *pflag.FlagSet) {
-	set.VarP(&f.names, "file", "f", "specification or Compose `FILE`, or -")
-	f.flags.Add(set)
-}
-
 // Given reports whether a file is named.
-func (f *Files) Given() bool { return len(f.names) > 0 && f.names[len(f.names)-1] != "" }
+func (f *Files) Given() bool { return len(f.Names) > 0 && f.Names[len(f.Names)-1] != "" }
 
 // WithoutCompose returns an error if a flag is given that only Compose files have.
 func (f *Files) WithoutCompose() error {
-	if flag := f.flags.Given(); flag != "" {
+	if flag := f.Compose.Given(); flag != "" {
 		return app.Usagef("%s needs a Compose file", flag)
 	}
 	return nil
@@ -46,8 +38,8 @@ func (f *Files) WithoutCompose() error {
 
 // Read merges Compose files, or reads the last specification. A Compose project gets a name, unless that is empty.
 func (f *Files) Read(ctx context.Context, env *app.Env, name string) (*spec.Spec, error) {
-	in, err := open(env, f.names[0])
-	if last := f.names[len(f.names)-1]; last != f.names[0] && !compose.Is(in.text) {
+	in, err := open(env, f.Names[0])
+	if last := f.Names[len(f.Names)-1]; last != f.Names[0] && !compose.Is(in.text) {
 		if in, err = open(env, last); compose.Is(in.text) { // the first may have only networks, or be missing
 			return f.readProject(ctx, env, name, nil)
 		}
@@ -66,9 +58,9 @@ func (f *Files) Read(ctx context.Context, env *app.Env, name string) (*spec.Spec
 
 func (f *Files) readProject(ctx context.Context, env *app.Env, name string, first []byte) (_ *spec.Spec, err error) {
 	f.project, err = compose.Read(ctx,
-		compose.Options{Files: f.names, Flags: f.flags, Environ: os.Environ(), Name: name, Text: first})
+		compose.Options{Files: f.Names, Flags: f.Compose, Environ: os.Environ(), Name: name, Text: first})
 	if fault.ClassOf(err) == fault.Invalid {
-		return nil, listed(env, "read Compose file "+f.names[0], err)
+		return nil, listed(env, "read Compose file "+f.Names[0], err)
 	} else if err != nil {
 		return nil, err
 	}
