@@ -33,6 +33,7 @@ import (
 	"fermata/cmd/internal/container/plan"
 	"fermata/cmd/internal/lab/control"
 	"fermata/cmd/internal/progress"
+	"fermata/cmd/internal/publish/keeper"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
 	"fermata/coordinator/spec"
@@ -84,7 +85,8 @@ func (o operator) call(ctx context.Context, do string, f *scenario.File, work fu
 	m := newMeter(o.Env, o.Progress)
 	err = work(engine.Config{
 		Operator: conn, File: f, Env: o.hostEnv(), Observer: m, Resolve: o.resolve, Coordinators: target.Addresses,
-		Adapt: func(s *spec.Spec) error { return control.Fit(o.Operator, s) },
+		PortsOf: keeper.Recorded,
+		Adapt:   func(s *spec.Spec) error { return control.Fit(o.Operator, s) },
 	})
 	m.close()
 	if err != nil && errors.Is(context.Cause(ctx), app.ErrInterrupted) {

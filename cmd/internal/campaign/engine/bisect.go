@@ -47,7 +47,10 @@ func Bisect(ctx context.Context, cfg Config, of Series, tries int) (b outcome.Bi
 	good, bad, err := search.Bisect(len(series), func(i int) (outcome.Verdict, error) {
 		j := outcome.Judged{Checkpoint: series[i].GetId()}
 		cfg.Observer.Doing("checking " + j.Checkpoint)
-		l.Guests = guestsOf(series[i])
+		l.Guests, l.PortsTaken = guestsOf(series[i]), true
+		if err := cfg.takePorts(ctx, j.Checkpoint); err != nil {
+			return "", err
+		}
 		for j.Trials() < tries && j.Failed == 0 {
 			trials++
 			plan := scenario.Plan{Number: 1, Name: j.Checkpoint, Seed: cfg.File.Seed}

@@ -20,6 +20,7 @@ import (
 	"fermata/cmd/internal/campaign/results"
 	"fermata/cmd/internal/campaign/scenario"
 	"fermata/cmd/internal/campaign/trial"
+	"fermata/cmd/internal/publish"
 	"fermata/cmd/internal/remote"
 	"fermata/coordinator/spec"
 	"fermata/protocol/api"
@@ -43,6 +44,8 @@ type Config struct {
 	Coordinators []string // the addresses of Operator
 	// Resolve turns the containers of a specification into guests, and returns the paths of their kernels.
 	Resolve func(context.Context, *spec.Spec) (kernels []string, _ error)
+	// PortsOf returns the published ports that the specification of a checkpoint records.
+	PortsOf func(specYAML []byte) ([]publish.Port, error)
 	// Adapt fits the specification to the installation. It may be nil.
 	Adapt func(*spec.Spec) error
 }
@@ -52,6 +55,16 @@ func (c Config) stage(cluster string, guests, networks []string) trial.Stage {
 		Operator: c.Operator, File: c.File, Cluster: cluster, Guests: guests, Networks: networks, Env: c.Env,
 		Coordinators: c.Coordinators,
 	}
+}
+
+// takePorts gives the file the ports of a user's checkpoint. Its cluster may still have them open on this machine, so
+// a lane needs its own, or the tests would reach that cluster.
+func (c Config) takePorts(ctx context.Context, checkpoint string) error {
+	found, err := c.Operator.GetCheckpoint(ctx, &api.GetCheckpointRequest{Id: checkpoint})
+	if err == nil {
+		c.File.Ports, err = c.PortsOf(found.GetSpecYaml())
+	}
+	return attempt("find checkpoint "+checkpoint, err)
 }
 
 // Engine runs the trials of a campaign. When its context ends, it clears its faults and leaves its clusters running.
@@ -72,7 +85,7 @@ func (e *Engine) lane() *lane {
 		Stage: e.stage("", s.Guests, s.Networks), own: s.Cluster,
 		rewinds: e.Branches == 0 && (of == s.Cluster || e.Rollback),
 	}
-	l.SideBySide = e.Branches > 1
+	l.SideBySide, l.PortsTaken = e.Branches > 1, !e.File.HasSpec()
 	return l
 }
 
@@ -92,6 +105,9 @@ func (e *Engine) Prepare(ctx context.Context) error {
 		err = e.boot(ctx)
 	default:
 		err = e.adopt(ctx)
+	}
+	if err == nil && !e.File.HasSpec() {
+		err = e.takePorts(ctx, state.Checkpoint)
 	}
 	if err != nil {
 		return err

@@ -72,5 +72,6 @@ func failureIn(output, reason string) Failure {
 	if line := assertionLine.FindStringSubmatch(output); line != nil {
 		return Failure{Reason: line[1], Detail: output, Cause: Assertion}
 	}
-	return Failure{Reason: reason, Detail: output, Cause: causeOf(output)}
+	lines := strings.Split(strings.TrimSpace(output), "\n") // earlier ones may tell of errors that it has overcome
+	return Failure{Reason: reason, Detail: output, Cause: causeOf(lines[len(lines)-1])}
 }

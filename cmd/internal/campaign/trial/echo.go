@@ -95,6 +95,9 @@ func (e *echoes) strip(line string) (output string, echo bool) {
 		if e.endsTorn(shown) {
 			return "", true
 		}
+		if rest, torn := e.behindPrinter(shown); torn {
+			return rest, true
+		}
 		return line, false
 	}
 	e.due[longest]--
@@ -124,6 +127,23 @@ func (e *echoes) endsTorn(line string) bool {
 		}
 	}
 	return false
+}
+
+var printer = regexp.MustCompile(`\b(echo|printf) .`)
+
+// behindPrinter finds the piece of a torn echo that quotes what its line is going to print, and returns what a program
+// has printed behind it.
+func (e *echoes) behindPrinter(line string) (rest string, found bool) {
+	at := printer.FindStringIndex(line)
+	for typed, due := range e.due {
+		if at == nil || due == 0 {
+			continue
+		}
+		if i := strings.Index(typed, line[at[0]:at[1]]); i >= 0 {
+			return line[at[0]+commonPrefix(line[at[0]:], typed[i:]):], true
+		}
+	}
+	return "", false
 }
 
 func commonPrefix(a, b string) (n int) {

@@ -18,7 +18,7 @@ func TestEchoes_LeaveOnlyTheOutput(t *testing.T) {
 		"after an old prompt":  {long, long[:76] + "\n" + long[76:156] + "\n" + long[156:] + "\nDONE", "|||DONE"},
 		"wrapped by readline":  {long, "$ " + long[:78] + " \r" + long[78:] + "\nDONE", "|DONE"},
 		"torn by a program":    {"audit || echo BAD", "# audone\nditdone\n || echo BAD\nBAD", "# audone|ditdone||BAD"},
-		"torn at its end":      {"echo BAD", "echo BADdone\n\nBAD", "echo BADdone||BAD"},
+		"torn at its end":      {"echo BAD", "echo BADdone\n\nBAD", "done||BAD"},
 		"turned off":           {"audit || echo BAD", "audit begins\nBAD", "audit begins|BAD"},
 		"without any keyboard": {"", "# \n\nhi", "# ||hi"},
 	} {

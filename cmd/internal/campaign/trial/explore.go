@@ -61,6 +61,9 @@ func (c *course) keepState(ctx context.Context, step *outcome.Step) {
 func Sign(ctx context.Context, s Stage, dir string) (outcome.Signature, error) {
 	v, signature := newVisit(ctx, s, 0, s.File.Seed, dir), outcome.Signature{}
 	defer v.close()
+	if err := v.openHost(ctx); err != nil {
+		return nil, err
+	}
 	return signature, errors.Join(v.sign(ctx, signature), ctx.Err())
 }
 

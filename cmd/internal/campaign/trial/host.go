@@ -38,7 +38,8 @@ func (v *visit) openHost(ctx context.Context) (err error) {
 		return nil
 	}
 	v.host.ports, err = publish.Open(ctx, publish.Config{
-		Operator: v.Operator, Cluster: v.Cluster, Ports: v.File.Ports, Apart: v.SideBySide, Coordinators: v.Coordinators,
+		Operator: v.Operator, Cluster: v.Cluster, Ports: v.File.Ports, Coordinators: v.Coordinators,
+		Apart: v.SideBySide || v.PortsTaken,
 		Failed: func(err error) {
 			if v.host.checking.CompareAndSwap(true, false) {
 				v.lose(oneLine(err.Error()))

@@ -25,6 +25,7 @@ type Stage struct {
 	Env      []string // for commands on the host, as NAME=VALUE
 
 	SideBySide   bool     // other trials run meanwhile, so commands on the host need ports of their own
+	PortsTaken   bool     // they also need those because another cluster may have the ports
 	Coordinators []string // the addresses that those commands must still reach
 }
 
