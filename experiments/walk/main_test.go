@@ -77,6 +77,7 @@ func TestLong_Walk_Container(t *testing.T) {
 	cfg.Script = []plan.Move{
 		{Step: "replace-image", Seed: 1}, {Step: "lose-image"}, {Step: "purge-cache"}, {Step: "login"},
 		{Step: "reboot", Seed: 3}, // through a login
+		{Step: "campaign-services"},
 	}
 	cfg.Settings.Hooks = true
 	out, err := walkSeed(t.Context(), cfg, t.Output())

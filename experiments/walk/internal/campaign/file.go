@@ -29,6 +29,7 @@ type Campaign struct {
 	Guests     []string
 	Timeout    string // of each step
 	Container  bool   // the guests have logins, and lose what is typed while they boot
+	Services   bool   // it has no Checkpoint; see WriteServices
 
 	Victim string
 	Hold   string // a kind of fault that leaves the victim intact, with its keys

@@ -81,7 +81,9 @@ func (c Campaign) JudgeEnd(trials []Trial, status int) error {
 	switch {
 	case c.Mode == Explore:
 		least, most = c.Budget+2, c.Budget+2
-	case c.Mode == Run && c.Doomed:
+	case c.Services && len(trials) > 0 && trials[0].Verdict != Pass: // no fault follows such a control
+		most = 1
+	case c.Mode == Run && c.Doomed || c.Services:
 		least, most = 3, 3
 	case c.Mode == Run:
 		least, most = 2, 2

@@ -2,6 +2,7 @@ package walker
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -70,14 +71,32 @@ func startCampaign(mode campaign.Mode) func(*act) error {
 	}
 }
 
+// startServices runs the tests of a Compose project under faults.
+func (a *act) startServices() error {
+	c := &started{Campaign: campaign.Campaign{
+		Mode: campaign.Run, Name: a.newName(campaignPrefix), Services: true, Victim: campaign.Store, Doomed: a.oneIn(2),
+	}}
+	file, err := c.WriteServices(context.WithoutCancel(a.ctx), a.rig.Path(c.Name))
+	if err != nil {
+		return err
+	}
+	c.dir = a.rig.Path(c.Name + ".results")
+	c.line = fmt.Sprintf("campaign run %s --out %s --service-memory 160MiB %s", file, c.dir, a.pick("", "--branches 2"))
+	defer a.note(func(*turn) { a.campaigns = append(a.campaigns, c) })
+	return a.runCampaign(c)
+}
+
 // runCampaign begins or resumes a campaign, and judges its new trials.
 func (a *act) runCampaign(c *started) error {
 	ended := func(r *excuse.Refusal) bool {
 		return r.Status == campaign.StatusFailed || r.Status == campaign.StatusInconclusive
 	}
 	lacks, status := a.lacks(c.Checkpoint), 0
-	_, err := a.call(command{line: c.line, killed: a.oneIn(3), excuse: func(r *excuse.Refusal) bool {
-		return ended(r) || lacks(r)
+	if c.Services && c.judged == 1 { // its control may be replaced
+		c.judged = 0
+	}
+	_, err := a.call(command{line: c.line, lasting: c.Services, killed: a.oneIn(3), excuse: func(r *excuse.Refusal) bool {
+		return ended(r) || !c.Services && lacks(r)
 	}})
 	r, refused := errors.AsType[*excuse.Refusal](err)
 	if c.over = err == nil || refused && ended(r); refused {

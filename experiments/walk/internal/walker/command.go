@@ -58,6 +58,7 @@ type command struct {
 	inTime  bool                       // it is a rescue that has the time, so it must succeed at once
 	killed  bool                       // an interrupt is a SIGKILL
 	reports bool                       // its output fits a report
+	lasting bool                       // its containers boot a kernel that no step replaces
 }
 
 // run runs a command whose output does not matter.
@@ -108,6 +109,9 @@ func (a *act) callOnce(c command) (rep report, err error) {
 		args = append(args, "-o", "json")
 	}
 	cmd := a.rig.Command(ctx, args...)
+	if c.lasting {
+		cmd.Env = append(cmd.Env, "FERMATA_CONTAINER_KERNEL="+a.GuestDir+"/vmlinuz")
+	}
 	if c.killed {
 		cmd.Cancel = func() error { return cmd.Process.Kill() }
 	}

@@ -111,6 +111,7 @@ var steps = []step{
 	{"campaign-run", plan.Work, 1, ofCampaign, plannedPoints, startCampaign(campaign.Run)},
 	{"campaign-explore", plan.Work, 1, ofCampaign, plannedPoints, startCampaign(campaign.Explore)},
 	{"campaign-crashes", plan.Work, 1, ofCampaign, plannedPoints, startCampaign(campaign.Crashes)},
+	{"campaign-services", plan.Work, 1, contained | lengthy | onRepo, plannedPoints, (*act).startServices},
 	{"campaign-clean", plan.Work, 2, onRepo, nil, (*act).cleanCampaign},
 
 	{"inject-wire", plan.Work, 6, lasts | onRound, nil, (*act).injectWire},
