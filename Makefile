@@ -65,7 +65,7 @@ demo-container: guests-for-container ## run an MPI job from an OCI image, kill e
 	$(GO) run ./experiments/container
 
 .PHONY: demo-faults
-demo-faults: guests-for-faults ## find two real bugs of an old etcd by injecting faults, and show that they are fixed
+demo-faults: guests-for-faults ## find lost writes of Redis from a Compose file, and two bugs of an old etcd
 	$(GO) run ./experiments/faults
 
 .PHONY: demo-slurm

@@ -3,6 +3,8 @@
 //	rate        Trials of one second, by turns after a fresh boot and after rewinds. The gain depends on the time
 //	            of a boot, so there are two systems: the register of the samples, in a RAM disk, and a cloud image.
 //	            A fresh trial only waits for its second, while a rewound one has a load, a fault and a check.
+//	compose     The three services of configs/campaigns/redis-sentinel: the time to boot them until they are healthy,
+//	            and the time from the beginning of a rollback until each has answered on its published port.
 //	bugs        configs/campaigns/register.yaml with each planted bug, until a trial fails. That one is shrunk.
 //	endurance   The same file without a bug. Meanwhile, the memory and the descriptors of all processes are counted.
 //	            The medians of the second and of the last quarter of the run are compared.
@@ -38,7 +40,7 @@ func main() { os.Exit(result.Main(name, run)) }
 
 var parts = map[string]func(*bench, context.Context) error{
 	"rate": (*bench).rate, "bugs": (*bench).bugs, "endurance": (*bench).endurance,
-	"explore": (*bench).explore, "crashes": (*bench).crashes,
+	"explore": (*bench).explore, "crashes": (*bench).crashes, "compose": (*bench).compose,
 }
 
 type options struct {
@@ -52,11 +54,11 @@ type options struct {
 func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 	fs := flag.NewFlagSet(name, flag.ContinueOnError)
 	fs.SetOutput(complaints)
-	chosen := fs.String("parts", "rate", "what to measure: a `list` of rate, bugs, endurance, explore and crashes")
+	chosen := fs.String("parts", "rate", "a `list` of the parts rate, compose, bugs, endurance, explore and crashes")
 	fs.BoolVar(&o.quick, "quick", false, "run few trials: shows that the experiment works, but measures little")
 	fs.BoolVar(&o.cloud, "cloud", true, "rate: also use the cloud image")
-	fs.IntVar(&o.boots, "n", 2, "rate: number of boots of each system")
-	fs.IntVar(&o.rewinds, "rewinds", 10, "rate: number of rewinds after each boot")
+	fs.IntVar(&o.boots, "n", 2, "rate and compose: number of boots of each system")
+	fs.IntVar(&o.rewinds, "rewinds", 10, "rate: number of rewinds after each boot; compose: in all")
 	fs.IntVar(&o.trials, "trials", 1000, "endurance: number of trials")
 	fs.IntVar(&o.seeds, "seeds", 5, "explore: number of seeds")
 	fs.IntVar(&o.states, "states", 30, "crashes: number of states")

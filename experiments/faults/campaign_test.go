@@ -62,11 +62,11 @@ func (r *rig) checksSamples(t *testing.T) {
 
 func TestDemo_NeedsTheBugAndItsFix(t *testing.T) {
 	for r, expected := range map[row]bool{
-		{Etcd: "old", Tally: printed.Tally{Failed: 1, Passed: 2}}:       true,
-		{Etcd: "old", Tally: printed.Tally{Passed: 1, Inconclusive: 2}}: false,
-		{Etcd: "new", Tally: printed.Tally{Passed: 1, Inconclusive: 2}}: true,
-		{Etcd: "new", Tally: printed.Tally{Failed: 1, Passed: 2}}:       false,
-		{Etcd: "new", Tally: printed.Tally{Inconclusive: 3}}:            false,
+		{Buggy: true, Tally: printed.Tally{Failed: 1, Passed: 2}}:       true,
+		{Buggy: true, Tally: printed.Tally{Passed: 1, Inconclusive: 2}}: false,
+		{Tally: printed.Tally{Passed: 1, Inconclusive: 2}}:              true,
+		{Tally: printed.Tally{Failed: 1, Passed: 2}}:                    false,
+		{Tally: printed.Tally{Inconclusive: 3}}:                         false,
 	} {
 		if err := r.surprise(); (err == nil) != expected {
 			t.Errorf("%+v: %v", r, err)

@@ -39,6 +39,13 @@ func (l *Lab) Search(
 	return c, err
 }
 
+// Shrink shrinks the first failed trial in the directory out, for as long as it takes.
+func (l *Lab) Shrink(ctx context.Context, progress io.Writer, out string, flags ...string) (printed.Shrunk, error) {
+	var s printed.Shrunk
+	err := l.command(ctx, progress, &s, append([]string{"campaign", "shrink", out, "-o", "json"}, flags...)...)
+	return s, err
+}
+
 // Trials returns the trials that a campaign with the directory out has finished so far.
 func Trials(out string) (all []printed.Trial, err error) {
 	data, err := os.ReadFile(filepath.Join(out, "trials.jsonl"))

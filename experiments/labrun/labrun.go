@@ -54,6 +54,7 @@ type Lab struct {
 	Args    []string // additional arguments of `fermata lab`
 	Prefix  []string // optional command that gets the lab's command line as arguments and executes it
 	Env     []string // further variables for operator commands, as NAME=VALUE
+	WorkDir string   // of operator commands; empty: that of this process
 
 	KernelNetwork bool // the nodes offer the transport kernel
 
@@ -131,7 +132,7 @@ func (l *Lab) Command(ctx context.Context, progress io.Writer, into any, args ..
 // command is Command without a time limit.
 func (l *Lab) command(ctx context.Context, progress io.Writer, into any, args ...string) error {
 	cmd := exec.CommandContext(ctx, l.Fermata, append([]string{"--lab", l.Dir}, args...)...)
-	cmd.Env = append(os.Environ(), l.Env...)
+	cmd.Dir, cmd.Env = l.WorkDir, append(os.Environ(), l.Env...)
 	// Interrupt the command as Ctrl-C does, which leaves guests running.
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.WaitDelay = 20 * time.Second

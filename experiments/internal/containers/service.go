@@ -106,6 +106,16 @@ END
 `}
 }
 
+// Redis runs as the user redis in /data. With --sentinel, its server is a Sentinel.
+func Redis() Service {
+	return Service{"redis", []string{"redis-server"}, v1.Config{
+		Cmd: []string{"redis-server"}, User: "redis", WorkingDir: "/data", Env: []string{usualPath},
+		Volumes: map[string]struct{}{"/data": {}}, ExposedPorts: map[string]struct{}{"6379/tcp": {}},
+	}, `account redis 999 /data /bin/false
+install -d -o 999 -g 999 own/data
+`}
+}
+
 // Image is like that of MPI. It needs root.
 func (s Service) Image(ctx context.Context, guestDir string) (string, error) {
 	dir, unlock, err := lockImages(guestDir)
