@@ -236,3 +236,23 @@ func TestInject_NamesNodesThatLetFramesEvade(t *testing.T) {
 		}
 	}
 }
+
+func TestInject_RefusesTheHostOnAnOlderNode(t *testing.T) {
+	l := newLeasedRig(t, "n1")
+	c := l.ready(0)
+	text := strings.Replace(string(specOf("web", "a")), "name: lan", "{name: lan, gateway: true}", 1)
+	_, err := c.CreateCluster(t.Context(), &api.CreateClusterRequest{SpecYaml: []byte(text)})
+	if err == nil {
+		_, err = c.startCluster("web")
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := &api.Fault{Kind: "partition", Guests: []string{"host"}, ForMs: hourMS}
+	c.mustInject("", f)
+	l.agents["n1"].Amend(func(n *api.NodeInfo) { n.Features = []string{api.FeatureFaults} })
+	l.heartbeats(c, "n1", 2)
+	if _, err := c.inject("", f); err == nil || !strings.Contains(err.Error(), "node n1 is too old") {
+		t.Errorf("got %v, want a refusal that names n1", err)
+	}
+}

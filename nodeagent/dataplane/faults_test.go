@@ -9,6 +9,7 @@ import (
 
 	"fermata/nodeagent/fabric/frame"
 	"fermata/nodeagent/fabric/impair"
+	"fermata/protocol/subnet"
 )
 
 // ruleFor returns a rule for the frames between guests 1 and 2.
@@ -135,4 +136,18 @@ func TestFault_IsRefusedByAnOlderDataPlane(t *testing.T) {
 	}
 	must(t, near.Close())
 	<-ended
+}
+
+func TestFault_KeepsFramesForTheHostAcrossAHandover(t *testing.T) {
+	n, from, _ := newFaultNode(t)
+	gateway, rule := attachGateway(t, n), ruleFor("f", impair.Hold, time.Hour)
+	rule.Host, rule.To = true, []string{"host"}
+	must(t, n.plane.BeginFault(testCluster, 1, rule, false))
+	held := from.sendPacket(subnet.GatewayMAC(), "10.0.0.2", 1)
+	n.awaitFault("f", impair.Status{Active: true, Hits: 1})
+	n.upgrade(otherBuild(t))
+	wantFrame(t, gateway, from.sendPacket(subnet.GatewayMAC(), "10.0.0.1", 2))
+	_, err := n.plane.ReadFault(testCluster, "f", true)
+	must(t, err)
+	wantFrame(t, gateway, held)
 }

@@ -249,7 +249,7 @@ func Run(ctx context.Context, cfg Config) (err error) {
 	if err != nil {
 		return err
 	}
-	return errors.Join(run(ctx), lock.Close())
+	return errors.Join(l.layout.runWatched(ctx, run), lock.Close())
 }
 
 func (l *lab) runPrivileged(ctx context.Context) (err error) {

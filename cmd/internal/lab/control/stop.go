@@ -11,7 +11,6 @@ import (
 
 	"fermata/cmd/internal/lab"
 	"fermata/cmd/internal/lab/ownlab"
-	"fermata/cmd/internal/publish/keeper"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/fault"
@@ -98,7 +97,6 @@ func (o own) stopClusters(ctx context.Context, yes bool) error {
 	}
 	o.Env.OnInterrupt("your lab keeps running, and so do guests that have not ended yet")
 	for _, name := range active {
-		_ = keeper.Of(remote.TargetOf(o.Dir), name).End(ctx) // it would notice the end of the lab
 		if err := o.call(ctx, func(conn *remote.Conn) error {
 			_, err := conn.Client.Stop(ctx, name)
 			return err

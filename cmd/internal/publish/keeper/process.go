@@ -75,6 +75,7 @@ func Main(ctx context.Context, env *app.Env) (err error) {
 	}
 	ctx, end := context.WithCancel(ctx)
 	defer end()
+	lab.OnEnd(filepath.Dir(filepath.Dir(o.Target.Files.CA)), end) // a lab has DIR/certs/ca.crt
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		o.awaitEnd(ctx, conn)
@@ -111,13 +112,12 @@ func answer(command *net.UnixConn, s status) byte {
 
 // awaitEnd returns when ctx ends, or the ports can lead nowhere any more.
 func (o orders) awaitEnd(ctx context.Context, op api.OperatorClient) {
-	labDir := filepath.Dir(filepath.Dir(o.Target.Files.CA))
-	labEnded, own := lab.WatchEnd(labDir), status{Created: o.Created, Ports: o.Sockets.Ports}
+	own := status{Created: o.Created, Ports: o.Sockets.Ports}
 	for heard := time.Now(); time.Since(heard) < patience && wait.For(ctx, lookEvery) == nil; {
 		switch c, err := op.GetCluster(ctx, &api.GetClusterRequest{Name: o.Cluster}); {
 		case err == nil && own.serves(c) && !isStopped(c):
 			heard = time.Now()
-		case err == nil, fault.ClassOf(err) == fault.NotFound, labEnded():
+		case err == nil, fault.ClassOf(err) == fault.NotFound:
 			return
 		}
 	}
