@@ -23,7 +23,11 @@ const composeFile = `services:
     restart: always
     ports: ["7000"]
     healthcheck: {test: "netstat -ltn | grep :7000", start_period: 10m, start_interval: 1s}
-    volumes: [./serve:/serve:ro, {type: %s, target: /data}]
+    volumes:
+      - ./serve:/serve:ro
+      - ./audit:/opt/antithesis/test/v1/main/parallel_driver_audit:ro
+      - ./audit:/opt/antithesis/test/v1/main/eventually_audit:ro
+      - {type: %s, target: /data}
 `
 
 const serve = "#!/bin/sh\necho >>/data/log && wc -l </data/log\n"
@@ -35,9 +39,22 @@ read -r -t 60 count </dev/tcp/127.0.0.1/$FERMATA_PORT_STORE_7000 || { echo no co
 echo "$count" >"$TMPDIR/last"
 `
 
+// audit asks the same as a test command of Antithesis.
+const audit = `#!/bin/sh
+if grep -qx 1000 /data/log; then holds=true; else holds=false; fi
+echo '{"antithesis_assert": {"id": "intact", "message": "intact store", "assert_type": "always", "hit": true,' \
+	'"must_hit": true, "condition":' $holds '}}' >>"$ANTITHESIS_SDK_LOCAL_OUTPUT"
+sleep 1
+`
+
 const servicesFile = `name: %s
 spec: compose.yaml
 confirm: 0
+antithesis: {parallel: 1}
+duration: 1s
+ready:
+  - run: |
+      echo '{"antithesis_setup": {"status": "complete"}}' >>"$ANTITHESIS_SDK_LOCAL_OUTPUT"
 setup: [{run: seq 1000 >/data/log}]
 load: [{name: intact store, tests: ./tests}]
 checks: [{name: intact store, tests: ./tests}]
@@ -54,7 +71,7 @@ func (c Campaign) WriteServices(ctx context.Context, dir string) (string, error)
 	}
 	err := os.MkdirAll(empty, 0o755)
 	for name, text := range map[string]string{
-		"compose.yaml": fmt.Sprintf(composeFile, kind), "serve": serve, "tests": tests,
+		"compose.yaml": fmt.Sprintf(composeFile, kind), "serve": serve, "tests": tests, "audit": audit,
 		"campaign.yaml": fmt.Sprintf(servicesFile, c.Name, bootPlan),
 	} {
 		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o755))
