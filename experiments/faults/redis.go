@@ -14,7 +14,7 @@ import (
 )
 
 // shrinkBudget leaves time to drop the needless faults, but not to shorten the last one much.
-const shrinkBudget = 12
+const shrinkBudget = 8
 
 // redisHunt runs the samples that have only a Compose file and a test.
 type redisHunt struct {

@@ -137,10 +137,14 @@ func (r *runFlags) ofCompose(ctx context.Context, o operator, src scenario.Sourc
 	}
 	if len(command) == 0 {
 		own.Text += "antithesis: true\n"
+		o.Env.Notice("there is no -- COMMAND, so the images must have test commands for Antithesis")
 	} else { // YAML has the escapes of Go
 		own.Text += fmt.Sprintf("load: [{tests: %q%s}]\nchecks: [{tests: %[1]q}]\n", line, check)
 	}
 	in, err := r.withProject(ctx, o, own, src.Path, vars)
+	if err == nil {
+		in.file.Name = in.spec.Name // the files of most projects have the same name
+	}
 	if err == nil && len(command) > 0 && len(in.file.Ports) == 0 {
 		err = fault.WithHint(app.Usagef(`no service of %s has "ports", so the tests could reach none`, src.Path),
 			`publish one, or write a campaign's file whose steps "run" in a service`)

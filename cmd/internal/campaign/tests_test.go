@@ -1,6 +1,7 @@
 package campaign
 
 import (
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -79,6 +80,14 @@ func TestCheck_OfAComposeFile(t *testing.T) {
 		if got.status != 0 || !strings.Contains(got.stdout, want) {
 			t.Fatalf("%+v lacks %q", got, want)
 		}
+	}
+	taken, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer func() { must(t, taken.Close()) }()
+	busy := r.write("busy.yaml", "services: {db: {image: 'oci:none', ports: ['"+taken.Addr().String()+":1']}}")
+	got = execute(t.Context(), "run", busy, "--out", r.out, "--coordinator", r.address, "--plaintext", "--", "true")
+	if !strings.Contains(got.stderr, "is in use") || len(r.clusters()) > 0 {
+		t.Errorf("%+v, clusters %v", got, r.clusters())
 	}
 	const named = "spec: compose.yaml\nchecks: [{in: my_db, run: audit}]\nplans: [{faults: [{for: 1s, "
 	for fault, want := range map[string]string{

@@ -57,16 +57,6 @@ func (c Config) stage(cluster string, guests, networks []string) trial.Stage {
 	}
 }
 
-// takePorts gives the file the ports of a user's checkpoint. Its cluster may still have them open on this machine, so
-// a lane needs its own, or the tests would reach that cluster.
-func (c Config) takePorts(ctx context.Context, checkpoint string) error {
-	found, err := c.Operator.GetCheckpoint(ctx, &api.GetCheckpointRequest{Id: checkpoint})
-	if err == nil {
-		c.File.Ports, err = c.PortsOf(found.GetSpecYaml())
-	}
-	return attempt("find checkpoint "+checkpoint, err)
-}
-
 // Engine runs the trials of a campaign. When its context ends, it clears its faults and leaves its clusters running.
 type Engine struct {
 	Config
@@ -137,6 +127,9 @@ func (e *Engine) boot(ctx context.Context) error {
 	state := &e.Results.State
 	s, err := spec.Stored("", []byte(state.Inputs.Spec))
 	if err != nil {
+		return err
+	}
+	if err := e.tryPorts(ctx); err != nil {
 		return err
 	}
 	e.Observer.Doing("reading the guests' files")

@@ -16,7 +16,7 @@ func (c Campaign) Findings() (all []string) {
 	}
 	for _, l := range c.Loads {
 		if l.Failed > 0 {
-			say(`Load "%s" has failed in %d of %s. The first reason was: %s`,
+			say(`Load "%s" has failed in %d of %s, as a load may under faults. The first reason was: %s`,
 				l.Name, l.Failed, plural.Count(l.Trials, "trial"), l.Failure)
 		}
 	}

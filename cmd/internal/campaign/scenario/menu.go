@@ -89,8 +89,8 @@ func (f *File) Fit(s Survey) {
 	const toHost = "to=" + injection.Host
 	// The long times outlast the usual failure detectors, which take up to ten seconds. The guests that the host writes
 	// to are offered twice, because they have the most to lose.
-	offer(injection.Partition, s.Linked, "for=5s..20s")
-	offer(injection.Partition, without(s.Linked, without(s.Linked, s.Reached)), "for=5s..20s")
+	offer(injection.Partition, s.Linked, "for=12s..20s")
+	offer(injection.Partition, without(s.Linked, without(s.Linked, s.Reached)), "for=12s..20s")
 	offer(injection.Delay, s.Linked, "delay=20ms..1s", "for=2s..10s")
 	offer(injection.Partition, s.Reached, toHost, "for=2s..5s")
 	offer(injection.Delay, s.Reached, toHost, "delay=20ms..1s", "for=2s..5s")

@@ -65,7 +65,7 @@ func (f *File) Health(timeout time.Duration) Step {
 	}
 	script += " esac; exec " + plan.Init + " " + plan.HealthArgument + ` "$@"`
 	return Step{
-		Name: "the services are healthy", In: Target{Names: f.Services}, Run: script, Timeout: timeout,
+		Name: "wait for healthy services", In: Target{Names: f.Services}, Run: script, Timeout: timeout,
 		Hopeless: plan.HealthFailed,
 	}
 }

@@ -13,8 +13,9 @@ const (
 )
 
 // outage has the words of sockets and HTTP, and those of the clients of Redis, PostgreSQL, MySQL, MongoDB and Kafka.
-var outage = regexp.MustCompile(`(?i)connect|conn(refused|reset|aborted)|time[d -]*out|deadline exceeded|broken ?pipe|` +
-	`unavailable|unreachable|\beof|socket|empty reply|bad gateway|\b50[0-4] (server|internal)|(status|code|error):? 50[0-4]\b|` +
+var outage = regexp.MustCompile(`(?i)connect|conn(refused|reset|aborted)|time[d -]*out|deadline exceeded|` +
+	`broken ?pipe|unavailable|unreachable|\beof|socket|empty reply|bad gateway|` +
+	`\b50[0-4] (server|internal)|(status|code|error):? 50[0-4]\b|` +
 	`(operational|interface|protocol|read|loading|readonly)error|is loading|starting up|shutting down|in recovery|` +
 	`read.only replica|(no|not) ?(master|primary|leader|brokers)|(master|cluster)down`)
 

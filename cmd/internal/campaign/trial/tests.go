@@ -107,6 +107,9 @@ func (v *visit) recordTests(s scenario.Step, r testRun, all bool) (failed bool) 
 		_, _ = io.WriteString(detail, f.Detail) // it never fails
 		one := r.result
 		one.reason, one.output = oneLine(f.Reason), detail.String()
+		if !all {
+			one.reason += " (in the load; --under-faults says what counts there)"
+		}
 		v.recordCheck(scenario.Step{Name: oneLine(cmp.Or(f.Test, s.Name))}, one)
 	}
 	return len(failures) > 0

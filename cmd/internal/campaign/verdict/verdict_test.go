@@ -111,10 +111,10 @@ func TestOf(t *testing.T) {
 		"but breaks a check": {[]change{halfWay, less, fails}, fail, "audit"},
 		"and a failed check": {[]change{halfWay, fails}, open, `may be the cause of check "audit"`},
 
-		"an optional fault that misses": {[]change{optional, misses}, open, "hit nothing"},
-		"beside one that hits":          {[]change{optional, misses, again}, pass, ""},
-		"which excuses no other":        {[]change{misses, again}, open, "hit nothing"},
-		"and no refusal":                {[]change{optional, again, func(f facts) { f.Faults[0].Problem = "no" }}, open, ": no"},
+		"an optional miss":       {[]change{optional, misses}, open, "hit nothing"},
+		"beside one that hits":   {[]change{optional, misses, again}, pass, ""},
+		"which excuses no other": {[]change{misses, again}, open, "hit nothing"},
+		"and no refusal":         {[]change{optional, again, func(f facts) { f.Faults[0].Problem = "no" }}, open, ": no"},
 
 		"a lost node":              {[]change{lost}, open, "node n2"},
 		"and a check that fails":   {[]change{lost, fails}, open, "node n2 is gone (which may be"},
