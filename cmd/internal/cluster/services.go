@@ -24,16 +24,23 @@ const forbearance = time.Minute
 // service is a container whose guest outlives its program, so that a login proves little.
 type service struct {
 	access.Guest
+	ports         []string // one of them should listen, unless it has a health check
 	session       *access.Session
 	ready, failed bool
 	said          string    // by its last check
-	wellAt        time.Time // when it was last not known to be unhealthy
+	wellAt        time.Time // when it was last not known to be unhealthy, or deaf at its ports
 }
 
 func servicesOf(s *spec.Spec) (all []*service) {
 	for _, g := range s.Guests {
 		if g.Container != nil && g.Container.Restart != "" && s.HasLogin(g) {
-			all = append(all, &service{Guest: access.Guest{Cluster: s.Name, Name: g.Name}, said: "it has not answered"})
+			one := &service{Guest: access.Guest{Cluster: s.Name, Name: g.Name}, said: "it has not answered"}
+			for _, p := range g.Container.Ports {
+				if p.Protocol != "udp" {
+					one.ports = append(one.ports, fmt.Sprint(p.Target))
+				}
+			}
+			all = append(all, one)
 		}
 	}
 	return all
@@ -47,7 +54,8 @@ func (s *service) check(ctx context.Context, conn *remote.Conn) {
 		s.session, err = access.Login(ctx, conn, s.Guest, "")
 	}
 	if err == nil {
-		status, err = s.session.Run(ctx, access.Quote(plan.Init, plan.HealthArgument), nil, &out, nil)
+		line := access.Quote(append([]string{plan.Init, plan.HealthArgument}, s.ports...)...)
+		status, err = s.session.Run(ctx, line, nil, &out, nil)
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -56,6 +64,12 @@ func (s *service) check(ctx context.Context, conn *remote.Conn) {
 		s.logOut()
 	default:
 		s.ready, s.said = status == plan.HealthGood, strings.ReplaceAll(strings.TrimSpace(out.String()), "\n", ": ")
+		if status == plan.HealthNoPort && !s.wellAt.IsZero() {
+			if time.Since(s.wellAt) > forbearance { // it may never listen, and Docker would not wait for that
+				s.ports = nil
+			}
+			return
+		}
 		if !strings.HasPrefix(s.said, plan.Unhealthy) || s.wellAt.IsZero() {
 			s.wellAt = time.Now()
 		}
@@ -109,5 +123,6 @@ func describeServices(all []*service, concerned func(*service) bool, state strin
 		}
 	}
 	return fault.WithHint(errors.New("it keeps running, but "+strings.Join(each, "; ")),
-		"for a service's output, use fermata cluster console "+all[0].Cluster+" SERVICE")
+		"for a service's output, use fermata cluster console "+all[0].Cluster+
+			" "+all[slices.IndexFunc(all, concerned)].Name)
 }
