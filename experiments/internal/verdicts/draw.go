@@ -12,7 +12,10 @@ import (
 )
 
 // Script must have been copied to ScriptPath in the server, just before the checkpoint.
-const Script, ScriptPath = "ssh client ledger audit && echo sound\n", "/check"
+const (
+	Script     = "ssh client ledger audit && echo sound\n"
+	ScriptPath = "/check"
+)
 
 // Campaign is a file for a checkpoint of two containers. "server" runs ledger serve, and "client" a shell.
 type Campaign struct {

@@ -12,7 +12,10 @@ import (
 
 // First and Last bound these source ports. A gateway serves on lower ones, and in all releases logs in from higher
 // ones.
-const First, Last = 1024, 15999
+const (
+	First = 1024
+	Last  = 15999
+)
 
 // Offsets in the header of IPv4 (RFC 791).
 const fragmentAt, protocolAt, sourceAt, destinationAt, leastHeader = 6, 9, 12, 16, 20

@@ -28,7 +28,7 @@ func main() {
 		lifecycle.SetupComplete(map[string]any{"count": read()})
 		time.Sleep(24 * time.Hour)
 	case "add":
-		for range 2 + random.GetRandom()%4 {
+		for range 2 + random.Source().Int63()%4 {
 			if _, err := ask('+'); err == nil {
 				grow(acknowledged, 0)
 				assert.Reachable("an addition is acknowledged", nil)

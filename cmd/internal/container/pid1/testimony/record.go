@@ -11,7 +11,7 @@ const (
 	Dir = plan.Dir + "/antithesis"
 	// File is where the SDKs write their messages.
 	File = Dir + "/sdk.jsonl"
-	// DirVariable, in a container's specification, also makes its init serve File and run test commands.
+	// DirVariable in a container's specification also makes its init serve File and run test commands.
 	DirVariable = "ANTITHESIS_OUTPUT_DIR=" + Dir
 	// FileVariable is for the SDKs that find no library of Antithesis.
 	FileVariable = "ANTITHESIS_SDK_LOCAL_OUTPUT=" + File
