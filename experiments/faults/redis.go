@@ -14,7 +14,7 @@ import (
 )
 
 // shrinkBudget leaves time to drop the needless faults, but not to shorten the last one much.
-const shrinkBudget = 8
+const shrinkBudget = 10
 
 // redisHunt runs the samples that have only a Compose file and a test.
 type redisHunt struct {

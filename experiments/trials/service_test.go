@@ -80,7 +80,7 @@ func TestContainer_IsAService(t *testing.T) {
 	conf := r.tree(map[string]string{"a": "bound", "sub/b": ""})
 	r.check(errors.Join(os.Chown(conf+"/a", 1234, 5), unix.Chmod(conf+"/a", 0o4640), os.Link(conf+"/a", conf+"/hard"),
 		os.Symlink("/nowhere", conf+"/soft"), os.Chmod(conf, 0o755), os.Chtimes(conf+"/a", time.Time{}, time.Unix(77, 0))))
-	r.must(nil, "up", "-f", r.serviceFile(`
+	r.must(nil, "up", "--wait=false", "-f", r.serviceFile(`
   - name: db
     disks: [{name: own, size: 8MiB}]
     container:
@@ -113,6 +113,7 @@ func TestContainer_IsAService(t *testing.T) {
       health: false
       depends_on: [{guest: db, condition: healthy}]
 `))
+	r.awaitBoot(r.cluster) // db is unhealthy on purpose
 	const db, web = "trial/db", "trial/web"
 	end := func(r *rig, guest string, status int) {
 		r.wantOf(guest, fmt.Sprintf("echo %d >/data/status; kill -USR1 $(cat /data/pid)", status), 0, "")
