@@ -70,7 +70,7 @@ func TestWalk(t *testing.T) {
 const containerSeed = "2"
 
 // TestLong_Walk_Container has a script, because a minute has too few steps with Linux to leave them to chance.
-// It takes about 2 minutes.
+// It takes about 7 minutes.
 func TestLong_Walk_Container(t *testing.T) {
 	t.Parallel()
 	cfg := prepared(t, "-seed", containerSeed).nth(0)

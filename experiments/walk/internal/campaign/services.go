@@ -51,7 +51,7 @@ const servicesFile = `name: %s
 spec: compose.yaml
 confirm: 0
 antithesis: {parallel: 1}
-duration: 1s
+duration: 20s # so that a driver follows the one that is killed
 ready:
   - run: |
       echo '{"antithesis_setup": {"status": "complete"}}' >>"$ANTITHESIS_SDK_LOCAL_OUTPUT"
