@@ -263,7 +263,8 @@ func TestReports_KeepTextAsText(t *testing.T) {
 	if want := parsePage(t, harmless).elements; !slices.Equal(p.elements, want) || slices.Contains(want, "script") {
 		t.Errorf("elements %q, want %q, and no script", p.elements, want)
 	}
-	if got, want := strings.Count(p.text, markup), strings.Count(parsePage(t, harmless).text, "harmless"); got != want {
+	tags, _, _ := strings.Cut(markup, "'") // in a command for the shell, the rest is quoted
+	if got, want := strings.Count(p.text, tags), strings.Count(parsePage(t, harmless).text, "harmless"); got != want {
 		t.Errorf("the text appears %d times, want %d", got, want)
 	}
 	p.checkLinks(t)
