@@ -42,12 +42,13 @@ func TestTests_AreLoadAndCheck(t *testing.T) {
 		{"", "<skipped/>", exitInconclusive, "only 1 of 2 tests ran"},
 	} {
 		steps := strings.ReplaceAll(c.steps+"\nchecks: [{TESTS}]", "TESTS", `tests: "sh suite.sh '`+c.reports+`'"`)
-		// The tests are over long before the fault, unless they are repeated.
-		file := r.file(boots + "confirm: 0\nplans: [{faults: [{kind: reset, guests: a, at: 300ms}]}]\n" + steps)
+		file := r.file(boots + "confirm: 0\nplans: [{faults: [{kind: reset, guests: a}]}]\n" + steps)
 		if got := r.want(c.status, "run", file, "--out", t.TempDir()).stdout; !strings.Contains(got, c.says) {
 			t.Errorf("%s: %s, want %q", steps, got, c.says)
 		}
 	}
+	// These tests are over long before the fault, unless they are repeated.
+	r.run(0, r.file(boots+"plans: [{faults: [{kind: pause, guests: a, at: 500ms, for: 1s}]}]\nload: [{tests: 'true'}]"))
 }
 
 func TestTests_MustPassWithoutFaultsFirst(t *testing.T) {

@@ -136,7 +136,7 @@ func (v *visit) loadWithTests(ctx context.Context, phase time.Time, s scenario.S
 	l := verdict.Load{Name: s.Name, From: v.since(time.Now())}
 	for {
 		r := v.runTests(ctx, s)
-		l.To, l.Ran, l.Pending = v.since(time.Now()), l.Ran || r.ran, r.halted
+		l.Ran, l.Pending = l.Ran || r.ran, r.halted
 		l.Judged = v.recordTests(s, r, s.Check)
 		if f := r.first(suite.Unclear); f != nil && s.Wary && !l.Judged {
 			v.doubt(verdict.Describe("test", cmp.Or(f.Test, s.Name), "", oneLine(f.Reason)) +
@@ -157,6 +157,7 @@ func (v *visit) loadWithTests(ctx context.Context, phase time.Time, s scenario.S
 			break
 		}
 	}
+	l.To = v.since(time.Now())
 	if v.host.ports != nil && v.host.usedSince(phase) {
 		first, _ := v.host.ports.Activity()
 		l.From = max(l.From, v.since(first))
