@@ -44,7 +44,7 @@ func Survey(found *scenario.Survey) Way {
 				return nil
 			}
 			for _, r := range c.do(ctx, c.File.Health(callTime), c.attempt) {
-				if !strings.Contains(r.output, "has ended") {
+				if !r.passed() || !strings.Contains(r.output, "has ended") { // a failed health check says that, too
 					found.Running = append(found.Running, r.guest)
 				}
 			}
