@@ -18,7 +18,7 @@ type treatment int
 
 const (
 	honoured treatment = iota
-	harmless           // no program could tell whether it was honoured, or Docker Compose ignores it, too
+	harmless           // it has no effect on programs, or Docker Compose ignores it, too
 	warned             // it has no effect, and most programs do not mind
 	refused
 )

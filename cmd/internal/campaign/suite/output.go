@@ -58,7 +58,7 @@ func goFailures(output string) (all []Failure) {
 
 var goMessage = regexp.MustCompile(`(?m)^ +\S+\.go:\d+:|^panic: `)
 
-// lastMessage returns the last entry in the log of a Go test. Earlier ones may tell of errors that it has overcome.
+// lastMessage returns the last entry in the log of a Go test. Earlier ones may report errors that the test retried.
 func lastMessage(log string) string {
 	all := goMessage.FindAllStringIndex(log, -1)
 	if len(all) == 0 {
@@ -72,6 +72,6 @@ func failureIn(output, reason string) Failure {
 	if line := assertionLine.FindStringSubmatch(output); line != nil {
 		return Failure{Reason: line[1], Detail: output, Cause: Assertion}
 	}
-	lines := strings.Split(strings.TrimSpace(output), "\n") // earlier ones may tell of errors that it has overcome
+	lines := strings.Split(strings.TrimSpace(output), "\n") // earlier ones may report errors that the test retried
 	return Failure{Reason: reason, Detail: output, Cause: causeOf(lines[len(lines)-1])}
 }

@@ -75,7 +75,7 @@ class Cluster:
             outcome = self._program.run(
                 "exec", target, "-o", "json", "--stdin", *_duration("--timeout", timeout), "--", line, stdin=file,
             )
-        # The status of the process does not tell whether it is fermata's or the command's.
+        # The exit status may come from fermata or from the command.
         reports = Document.parse(outcome.stdout).children("guests") if outcome.stdout else []
         if not reports or reports[0].get("error", str) != "":
             raise outcome.error()
