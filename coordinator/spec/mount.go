@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"fermata/internal/provenance"
 	"fermata/protocol/typed"
 )
 
@@ -19,7 +20,7 @@ const (
 )
 
 // BindsDisk is the name of the read-only disk that a container with binds gets behind its own.
-const BindsDisk = "binds"
+const BindsDisk = provenance.BindsDisk
 
 const maxMounts = 256
 

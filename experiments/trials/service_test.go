@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -15,7 +16,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"fermata/experiments/internal/containers"
-	"fermata/protocol/fault"
 )
 
 const askHealth = "/.fermata/init health"
@@ -249,21 +249,24 @@ func TestLong_Container_ServiceMeetsTrouble(t *testing.T) {
 	})
 	r.part("purge", func(r *rig) {
 		r.must(nil, "cluster", "stop", r.cluster)
-		roots, err := filepath.Glob(r.Dir + "/containers/0/" + strings.Repeat("?", 64) + "/root")
-		r.check(err)
-		for _, root := range roots {
-			if info, err := os.Stat(root); err == nil && info.Size() >= int64(len(large)) {
+		for _, from := range []string{file, "a checkpoint"} {
+			roots, err := filepath.Glob(r.Dir + "/containers/0/" + strings.Repeat("?", 64) + "/root")
+			r.check(err)
+			for _, root := range roots {
 				r.check(os.RemoveAll(filepath.Dir(root)))
 			}
+			err = r.Command(r.Context(), r.Output(), nil, "restart", r.cluster)
+			if !strings.Contains(fmt.Sprint(err), "refill") {
+				r.Errorf("a restart without the bound files says %v", err)
+			}
+			type refilled struct{ Kind, From string }
+			var said struct{ Files []refilled }
+			r.must(&said, "container", "refill", r.cluster, "-o", "json")
+			if !slices.Contains(said.Files, refilled{"bound-files", from}) {
+				r.Errorf("refilled %v, want the bound files from %s", said.Files, from)
+			}
+			r.check(os.WriteFile(file, []byte("edited"), 0o644))
 		}
-		err = r.Command(r.Context(), r.Output(), nil, "restart", r.cluster)
-		if !strings.Contains(fmt.Sprint(err), "refill") {
-			r.Errorf("a restart without the bound files says %v", err)
-		}
-		r.check(errors.Join(os.Rename(file, file+".old"), os.WriteFile(file, []byte("edited"), 0o644)))
-		r.refused(fault.Mismatch, []string{file, "other content"}, "container", "refill", r.cluster)
-		r.check(os.Rename(file+".old", file))
-		r.must(nil, "container", "refill", r.cluster)
 		r.must(nil, "restart", r.cluster)
 		r.wantOf("trial/once", "md5sum </large", 0, sum)
 	})

@@ -61,10 +61,13 @@ var imagePath = regexp.MustCompile(`/[0-9]+/[0-9a-f]{64}/root$`)
 // IsCached reports whether a path is that of a container's image in a cache.
 func IsCached(path string) bool { return imagePath.MatchString(path) }
 
+// BindsDisk names the disk with the files that a container binds, and its copy among the boot files of a checkpoint.
+const BindsDisk = "binds"
+
 // Guest is as much of a guest as an error has to name.
 type Guest struct {
 	Image, Kernel, Initrd string // paths; Image is that of its first disk
-	Binds                 string // the path of its last disk, which may have its bound files
+	Binds                 string // the path of the disk with its bound files; empty: it has none
 	UserData              string
 	InJob                 bool
 }
@@ -76,7 +79,10 @@ func Of(spec *api.GuestSpec) Guest {
 		InJob: spec.GetJob() != nil,
 	}
 	if disks := spec.GetDisks(); len(disks) > 0 {
-		g.Image, g.Binds = disks[0].GetPath(), disks[len(disks)-1].GetPath()
+		g.Image = disks[0].GetPath()
+		if last := disks[len(disks)-1]; last.GetName() == BindsDisk && IsCached(last.GetPath()) {
+			g.Binds = last.GetPath()
+		}
 	}
 	return g
 }
@@ -103,7 +109,7 @@ func (g Guest) namedIn(err error) []string {
 		return nil
 	}
 	paths := []string{g.Image, g.Kernel, g.Initrd}
-	if IsCached(g.Binds) && g.Binds != g.Image && !g.InJob { // only the job itself can refill these
+	if !g.InJob { // only the job itself can refill these
 		paths = append(paths, g.Binds)
 	}
 	return slices.DeleteFunc(paths, func(path string) bool {

@@ -8,6 +8,7 @@ import (
 
 	"fermata/imageio/extent"
 	"fermata/imageio/repository"
+	"fermata/internal/provenance"
 	"fermata/nodeagent/internal/crew"
 	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/rewind"
@@ -64,7 +65,9 @@ func (k *Keeper) checkImages(
 				if err != nil {
 					return fmt.Errorf("guest %s: %s %s: %w", image.Guest, o.Kind, o.Name, err)
 				}
-				space.addObject(image.Guest, o.Kind, nonZero)
+				if o.Kind != storage.KindBootFile || o.Name != provenance.BindsDisk { // only a refill reads that
+					space.addObject(image.Guest, o.Kind, nonZero)
+				}
 			}
 			return nil
 		})

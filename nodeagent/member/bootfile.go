@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 
 	"fermata/imageio/extent"
@@ -25,7 +26,13 @@ func (s resumedSession) putBootFile(ctx context.Context, g *guestCut, name, path
 	if err != nil {
 		return nil, fmt.Errorf("size of %s: %w", name, err)
 	}
-	source := unchanging{repository.SectionOf(f, 0, info.Size(), extent.Of(extent.Extent{Len: info.Size()}))}
+	return s.putUnchanging(ctx, g, name, info.Size(), f)
+}
+
+func (s resumedSession) putUnchanging(
+	ctx context.Context, g *guestCut, name string, size int64, content io.ReaderAt,
+) (*api.ImageObject, error) {
+	source := unchanging{repository.SectionOf(content, 0, size, extent.Of(extent.Extent{Len: size}))}
 	o := capture.Object{Kind: storage.KindBootFile, Name: name, Source: source}
 	image, err := g.draft.Put(ctx, pages.Fixed, o, repository.PutOptions{Background: s.paced})
 	if err != nil {

@@ -27,7 +27,7 @@ type storedBase struct {
 }
 
 // includeBases adds the base images that a guest's disks have in the repository to its image, and the
-// content of its seed disk.
+// content of its seed disk and its bound files.
 func (s resumedSession) includeBases(ctx context.Context, g *guestCut, image *api.GuestImage, meter *storage.Meter) error {
 	if g.Boot.Seed != "" && !image.PoweredOff {
 		seed, err := s.putBootFile(ctx, g, storage.BootSeed, g.Boot.Seed)
@@ -61,7 +61,7 @@ func (s resumedSession) includeBases(ctx context.Context, g *guestCut, image *ap
 		}
 		s.storedBases[ref] = storedBase{where, s.epoch}
 	}
-	return nil
+	return s.includeBoundFiles(ctx, g, image)
 }
 
 // findBases makes sure that the index knows the guests' base images before their memory is stored, which has pages of

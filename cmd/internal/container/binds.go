@@ -3,6 +3,8 @@ package container
 import (
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 
 	"fermata/cmd/internal/container/bound"
@@ -36,19 +38,40 @@ func (m made) binds() string {
 	return ""
 }
 
-// refillBinds brings a disk of putBinds back, provided that the files are as they were.
-func refillBinds(ctx context.Context, m made) (Refilled, error) {
-	done := Refilled{Kind: "bound-files", Paths: []string{m.binds()}, State: intact}
-	own, err := cache.Holding(m.binds())
+// binds brings a disk of putBinds back: from the files if they are as they were, or else from a checkpoint.
+func (r Refill) binds(ctx context.Context, m made) (Refilled, error) {
+	path := m.binds()
+	done := Refilled{Kind: "bound-files", Paths: []string{path}, State: intact}
+	own, err := cache.Holding(path)
 	if err != nil {
 		return done, err
 	}
-	if whole, err := own.Whole(ctx, m.binds(), nil, noProgress); whole || err != nil {
+	if whole, err := own.Whole(ctx, path, nil, noProgress); whole || err != nil {
 		return done, err
 	}
+	done.State = same
+	if done.From, err = bindAgain(ctx, own, m); err == nil || ctx.Err() != nil {
+		return done, err
+	}
+	if r.SavedBinds != nil {
+		saved := bound.Copy(filepath.Base(filepath.Dir(path)), func(ctx context.Context, to *os.File) error {
+			return r.SavedBinds(ctx, m.Name, to)
+		})
+		unsaved := own.Refill(ctx, path, nil, saved, noProgress, func() {})
+		if done.From = "a checkpoint"; unsaved == nil {
+			return done, nil
+		}
+		err = fmt.Errorf("%w; no checkpoint gives them: %s", err, text.OneLine(unsaved))
+	}
+	return done, fault.WithHint(err, "run fermata container refill CLUSTER@EPOCH where the repository can be read, or "+
+		"put the files back with their modes, owners and times")
+}
+
+// bindAgain refills the disk from the files, and returns their paths.
+func bindAgain(ctx context.Context, own cache.Cache, m made) (from string, _ error) {
 	recipe, err := readRecipe(m.Recipe)
 	if err != nil {
-		return done, err
+		return "", err
 	}
 	var sources []string
 	for _, b := range recipe.Container.Binds() {
@@ -56,14 +79,13 @@ func refillBinds(ctx context.Context, m made) (Refilled, error) {
 			sources = append(sources, b.Source)
 		}
 	}
-	done.State, done.From = same, strings.Join(sources, ", ")
+	from = strings.Join(sources, ", ")
 	image, err := bound.Open(ctx, recipe.Container.Binds())
 	if err == nil {
 		err = own.Refill(ctx, m.binds(), nil, image, noProgress, func() {})
 	}
 	if err != nil {
-		return done, fault.WithHint(fmt.Errorf("copy of %s: %w", text.Shown(done.From), err),
-			"put the files back with their modes, owners and times, or create the cluster anew")
+		return from, fmt.Errorf("copy of %s: %w", text.Shown(from), err)
 	}
-	return done, nil
+	return from, nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 
 	"fermata/cmd/internal/container/cache"
@@ -21,8 +22,10 @@ type Refill struct {
 	// From has sources of images that are tried before the recorded ones, and Otherwise those for a guest without.
 	From, Otherwise []string
 	// Saved returns the boot files that a checkpoint has of a guest.
-	Saved    func(ctx context.Context, guest string) (cache.BootContent, error)
-	Progress source.Progress
+	Saved func(ctx context.Context, guest string) (cache.BootContent, error)
+	// SavedBinds writes the disk with bound files that a checkpoint has of a guest.
+	SavedBinds func(ctx context.Context, guest string, to *os.File) error
+	Progress   source.Progress
 }
 
 // Refilled is an image, the files that a guest binds, or a kernel with its RAM disk.
@@ -77,7 +80,7 @@ func (r Refill) Images(ctx context.Context, s *spec.Spec) (all []Refilled, err e
 		if m.binds() == "" {
 			continue
 		}
-		if done, failure := refillBinds(ctx, m); failure != nil {
+		if done, failure := r.binds(ctx, m); failure != nil {
 			err = errors.Join(err, fmt.Errorf("bound files of guest %s: %w", m.Name, failure))
 		} else {
 			all = append(all, done)

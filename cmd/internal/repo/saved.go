@@ -61,31 +61,67 @@ func (s *Saved) Spec(ctx context.Context, id checkpointid.ID) ([]byte, error) {
 	return m.Spec, nil
 }
 
-// BootFiles returns those of a guest in a checkpoint.
-func (s *Saved) BootFiles(ctx context.Context, id checkpointid.ID, guest string) (kernel, initrd []byte, err error) {
+// savedGuest is a guest in a checkpoint.
+type savedGuest struct {
+	manifest.Guest
+	id     checkpointid.ID
+	reader *repository.Reader
+}
+
+func (s *Saved) guest(ctx context.Context, id checkpointid.ID, name string) (g savedGuest, _ error) {
 	r, m, err := s.open(ctx, id)
 	if err != nil {
-		return nil, nil, err
+		return g, err
 	}
-	i := slices.IndexFunc(m.Guests, func(g manifest.Guest) bool { return g.Name == guest })
+	i := slices.IndexFunc(m.Guests, func(g manifest.Guest) bool { return g.Name == name })
 	if i < 0 {
-		return nil, nil, fault.New(fault.NotFound, "%s has no guest %s", id, guest)
+		return g, fault.New(fault.NotFound, "%s has no guest %s", id, name)
 	}
 	reader, err := r.NewReader(ctx, m.Packs)
+	return savedGuest{m.Guests[i], id, reader}, err
+}
+
+func (g savedGuest) bootFile(name string) (repository.Ref, error) {
+	o, has := g.Object(manifest.KindBootFile, name)
+	if !has {
+		return repository.Ref{}, fault.New(fault.NotFound, "%s has no %s of guest %s", g.id, name, g.Name)
+	}
+	return o.Ref(), nil
+}
+
+// BootFiles returns those of a guest in a checkpoint.
+func (s *Saved) BootFiles(ctx context.Context, id checkpointid.ID, guest string) (kernel, initrd []byte, err error) {
+	g, err := s.guest(ctx, id, guest)
 	if err != nil {
 		return nil, nil, err
 	}
 	read := func(name string) ([]byte, error) {
-		o, has := m.Guests[i].Object(manifest.KindBootFile, name)
-		if !has {
-			return nil, fault.New(fault.NotFound, "%s has no %s of guest %s", id, name, guest)
+		ref, err := g.bootFile(name)
+		if err != nil {
+			return nil, err
 		}
-		return reader.ReadBytes(ctx, o.Ref(), maxBootBytes)
+		return g.reader.ReadBytes(ctx, ref, maxBootBytes)
 	}
 	if kernel, err = read("kernel"); err == nil {
 		initrd, err = read("initrd")
 	}
 	return kernel, initrd, err
+}
+
+// BoundFiles writes the disk with those of a guest in a checkpoint to an empty file.
+func (s *Saved) BoundFiles(ctx context.Context, id checkpointid.ID, guest string, to *os.File) error {
+	g, err := s.guest(ctx, id, guest)
+	if err != nil {
+		return err
+	}
+	ref, err := g.bootFile(provenance.BindsDisk)
+	if err != nil {
+		return err
+	}
+	if err := to.Truncate(ref.Size); err != nil {
+		return err
+	}
+	return g.reader.ReadImage(ctx, ref, to, repository.ReadOptions{Once: true})
 }
 
 // explainPurge names the remedy if a checkpoint could not be read because of the image of a container.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -36,6 +37,9 @@ in a registry with its digest. If that has moved, or if an older release has
 created the cluster, name it with --from. A source that now has other content is
 refused, and the cache stays as it was.
 
+The files that a container binds come from their paths. If they have changed,
+they come from a checkpoint, provided that this machine can read the repository.
+
 A kernel and its RAM disk are needed only for "fermata cluster start". They are
 made again, or taken from a checkpoint if this machine can read the repository.
 If neither gives the same bytes, as after an upgrade, the cluster gets those of
@@ -51,6 +55,7 @@ type Repository interface {
 	Named() bool
 	Spec(context.Context, checkpointid.ID) ([]byte, error)
 	BootFiles(ctx context.Context, id checkpointid.ID, guest string) (kernel, initrd []byte, err error)
+	BoundFiles(ctx context.Context, id checkpointid.ID, guest string, to *os.File) error
 }
 
 func newRefillCommand(op *verb.Operator, repository Repository) *cobra.Command {
@@ -126,7 +131,7 @@ func (t target) refill(ctx context.Context, r container.Refill) ([]container.Ref
 	}
 	defer display.Close()
 	defer t.op.Env.RedirectNotices(display)()
-	r.Saved, r.Progress = t.bootFiles, container.Onto(display)
+	r.Saved, r.SavedBinds, r.Progress = t.bootFiles, t.boundFiles, container.Onto(display)
 	images, err := r.Images(ctx, s)
 	if err != nil {
 		return nil, err
@@ -219,6 +224,14 @@ func (t target) bootFiles(ctx context.Context, guest string) (content cache.Boot
 		content.Kernel, content.Initrd, err = t.repository.BootFiles(ctx, id, guest)
 	}
 	return content, err
+}
+
+func (t target) boundFiles(ctx context.Context, guest string, to *os.File) error {
+	id, err := t.checkpoint(ctx)
+	if err != nil {
+		return err
+	}
+	return t.repository.BoundFiles(ctx, id, guest, to)
 }
 
 // refilled is the output of "container refill".
