@@ -14,8 +14,8 @@ const (
 	// A Cache holds at most guestBytes for each guest of the rollback that adds to it, and never more than mostBytes.
 	guestBytes = 128 << 20
 	mostBytes  = 1 << 30
-	// leafLasts is how long a leaf stays after its last use. Experiments roll back every few seconds.
-	leafLasts = 20 * time.Second
+	// leafLasts is how long a leaf stays after its last use. A trial with a test suite takes a minute or two.
+	leafLasts = 3 * time.Minute
 	// verifiedLasts is how long an image counts as readable after all its pages were verified.
 	verifiedLasts = 10 * time.Minute
 )
