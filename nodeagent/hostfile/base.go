@@ -79,16 +79,6 @@ func (b *Bases) Files() (files []basefile.File) {
 	return files
 }
 
-// Top returns the base image that a disk names, if it has been identified.
-func (b *Bases) Top(disk string) (_ basefile.File, known bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if chain := ofDisk(disk, b.files); len(chain) > 0 {
-		return fileOf(chain[0]), true
-	}
-	return basefile.File{}, false
-}
-
 // add adds the base images of a restored disk, with the paths that they have in chain.
 func (b *Bases) add(files []*api.BaseFile, chain *qemu.Image) {
 	b.mu.Lock()

@@ -2,54 +2,62 @@ package member
 
 import (
 	"context"
-	"fmt"
+	"errors"
+	"slices"
+	"sync"
 
 	"fermata/imageio/basefile"
 	"fermata/internal/provenance"
+	"fermata/nodeagent/hostfile"
 	"fermata/protocol/api"
 )
 
-// boundFiles returns the disk with the files that a container binds, if the guest has one that is identified.
-func (g *guestCut) boundFiles() (basefile.File, bool) {
-	if provenance.Of(g.Spec).Binds == "" {
-		return basefile.File{}, false
-	}
-	return g.Bases.Top(provenance.BindsDisk)
-}
-
-// includeBoundFiles adds a copy of that disk to the guest's image. Restarts use the one in the cache of containers. But
-// people edit the files that they bind, so nothing else could bring it back after a purge.
+// includeBoundFiles adds a copy of the disk with the files that a container binds to its image. Restarts use the disk
+// in the cache of containers. But people edit the files, so nothing else could bring it back after a purge.
 func (s resumedSession) includeBoundFiles(ctx context.Context, g *guestCut, image *api.GuestImage) error {
-	file, has := g.boundFiles()
-	if !has || g.report.RestartNeeds != "" { // the cache is gone or hangs, which must not cost the last checkpoint
+	i := slices.IndexFunc(image.Files, func(f *api.BaseFile) bool { return f.Disk == provenance.BindsDisk })
+	if i < 0 || provenance.Of(g.Spec).Binds == "" {
 		return nil
 	}
-	r, err := s.node.Images.Open(ctx, file)
-	if err != nil {
-		return fmt.Errorf("open the bound files: %w", err)
-	}
-	defer r.Close()
-	stored, err := s.putUnchanging(ctx, g, provenance.BindsDisk, file.Size, readerAt(func(p []byte, off int64) error {
-		own := make([]byte, len(p)) // a read that is abandoned may still write to it
-		err := r.ReadAt(ctx, own, off)
-		if err == nil {
-			copy(p, own)
+	file := basefile.File{Size: int64(image.Files[i].SizeBytes), Path: image.Files[i].Path}
+	copy(file.SHA256[:], image.Files[i].Sha256)
+	var r *basefile.Reader
+	open := sync.OnceValue(func() (err error) { // most checkpoints take over the copy of the one before
+		if g.report.RestartNeeds != "" {
+			return errors.New("the cache of containers is gone, or hangs")
+		}
+		if err = s.node.Images.Find(hostfile.As(ctx, g.Spec.GetUser()), file); err == nil {
+			r, err = s.node.Images.Open(ctx, file)
 		}
 		return err
+	})
+	stored, err := s.putUnchanging(ctx, g, provenance.BindsDisk, file.Size, readerAt(func(p []byte, off int64) error {
+		if err := open(); err != nil {
+			return err
+		}
+		return r.ReadAt(ctx, p, off)
 	}))
+	if r != nil {
+		r.Close()
+	}
 	if err == nil {
 		image.Objects = append(image.Objects, stored)
+	} else if s.options.LastChance && ctx.Err() == nil {
+		s.node.Host.Log.Warn("the last checkpoint has no copy of the bound files",
+			"cluster", g.Cluster, "guest", g.Spec.Name, "error", err)
+		return nil
 	}
 	return err
 }
 
-// readerAt fills p, or fails.
+// readerAt fills p. After an error, it may still write to p, as basefile.Reader does.
 type readerAt func(p []byte, off int64) error
 
 // ReadAt implements io.ReaderAt.
 func (r readerAt) ReadAt(p []byte, off int64) (int, error) {
-	if err := r(p, off); err != nil {
+	own := make([]byte, len(p))
+	if err := r(own, off); err != nil {
 		return 0, err
 	}
-	return len(p), nil
+	return copy(p, own), nil
 }

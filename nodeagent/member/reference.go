@@ -10,7 +10,6 @@ import (
 	"fermata/imageio/manifest"
 	"fermata/imageio/repository"
 	"fermata/imageio/tree"
-	"fermata/internal/provenance"
 )
 
 // Limits for the base images that only guests on other nodes use. Each round reads their hashes from
@@ -33,9 +32,8 @@ func (w *worker) chooseReferences(ctx context.Context, s *session, repo *reposit
 		s.awaitTables(ctx)
 	}
 	for _, g := range s.guests {
-		stored, _ := g.boundFiles() // its copy must not depend on it
 		for _, f := range g.Bases.Files() {
-			if t := tables.Of(f); t != nil && f != stored && !s.refersTo(f) {
+			if t := tables.Of(f); t != nil && !s.refersTo(f) {
 				s.referred = append(s.referred, basefile.Known{File: f, Table: t})
 			}
 		}
@@ -94,10 +92,6 @@ func (w *worker) sharedFiles(ctx context.Context, s *session, repo *repository.R
 	asked := map[basefile.File]bool{}
 	for _, g := range m.Guests {
 		for _, listed := range g.Files {
-			if _, stored := g.Object(manifest.KindBootFile, provenance.BindsDisk); stored &&
-				listed.Disk == provenance.BindsDisk {
-				continue
-			}
 			f := basefile.File{Size: int64(listed.SizeBytes), Path: listed.Path}
 			_, _ = hex.Decode(f.SHA256[:], []byte(listed.SHA256)) // the manifest is valid
 			if !asked[f] && !s.refersTo(f) && len(w.shared) < maxSharedFiles && s.node.Images.Shares(ctx, f, listed.ModifiedUnixNS) {

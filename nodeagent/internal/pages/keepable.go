@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"fermata/internal/provenance"
 	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 )
@@ -60,7 +61,7 @@ func sameMachine(a, b *api.GuestSpec) bool {
 func sameFiles(a, b *api.GuestImage) bool {
 	list := func(image *api.GuestImage) (files []string) {
 		for _, o := range image.Objects {
-			if o.Kind == storage.KindBootFile || o.Kind == storage.KindDiskBase {
+			if o.Kind == storage.KindBootFile && o.Name != provenance.BindsDisk || o.Kind == storage.KindDiskBase {
 				files = append(files, fmt.Sprintf("%s %s %x", o.Kind, o.Name, o.Id))
 			}
 		}
