@@ -40,3 +40,12 @@ func TestCrashes_KeepATypedLoadFromTheirStates(t *testing.T) {
 	}
 	r.want(exitFailed, "crashes", "--out", r.out+"3", r.file(needsIt+"checks: [{host: 'false'}]"))
 }
+
+func TestCrashes_StatesGetTheFilesThatTestsHadAtTheirInstant(t *testing.T) {
+	r := newRig(t)
+	r.want(0, "crashes", "--out", r.out, r.file(boots+`
+load: [{tests: 'touch "$TMPDIR/ledger" $FERMATA_TRIAL_DIR/written'}]
+checks: [{tests: 'test -e "$TMPDIR/ledger"'}]
+plans: [{faults: [{kind: power-cut, guests: written, at: 1ms, for: 1s}]}]
+probes: {written: {host: 'until test -e $FERMATA_TRIAL_DIR/written; do sleep 0.01; done; echo a'}}`))
+}

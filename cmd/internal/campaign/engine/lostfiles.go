@@ -14,6 +14,7 @@ import (
 
 	"fermata/cmd/internal/campaign/blockowner"
 	"fermata/cmd/internal/campaign/outcome"
+	"fermata/coordinator/spec"
 	"fermata/imageio/extent"
 	"fermata/protocol/text"
 )
@@ -21,8 +22,8 @@ import (
 // namingTime limits the search for the files of lost writes, which copies their disks.
 const namingTime = 5 * time.Minute
 
-// A container's root is this directory of this disk.
-const changesDisk, changesRoot = "changes", "/upper"
+// changesRoot is the directory of spec.ChangesDisk that is a container's root.
+const changesRoot = "/upper"
 
 // byDisk divides writes, which are numbered disk by disk, without copying them.
 func byDisk(writes []outcome.Write) (disks [][]outcome.Write) {
@@ -65,7 +66,7 @@ func (e *Engine) nameOnDisk(ctx context.Context, checkpoint, guest string, write
 	files, err := debugfs.Files(ctx, image, parts)
 	for i, names := range files {
 		for _, name := range names {
-			if inside, is := strings.CutPrefix(name+"/", changesRoot+"/"); is && writes[i].Disk == changesDisk {
+			if inside, is := strings.CutPrefix(name+"/", changesRoot+"/"); is && writes[i].Disk == spec.ChangesDisk {
 				name = filepath.Join("/", inside)
 			}
 			writes[i].Files = append(writes[i].Files, name)

@@ -128,6 +128,12 @@ load: [{expect: ^begun}]
 plans: [{faults: [{kind: kill-process, guests: server, when: ^begun, for: 500ms}]}]
 `).want(t, inconclusive, "inconclusive .*t/finally_x cannot run, because a fault has killed a driver")
 	})
+	t.Run("overdue healing", func(t *testing.T) {
+		r.campaign(t, "run", alone(r.image("early", "t/serial_driver_x=:", "t/eventually_x=exit 1"), ":")+`antithesis: true
+heal: [{host: 'false', timeout: 1s}]
+plans: [{}]
+`).want(t, inconclusive, "inconclusive healing step")
+	})
 	t.Run("a driver that only waits", func(t *testing.T) {
 		image := r.image("waits", "t/singleton_driver_x=setsid sh -c 'echo $$ >/child; echo begun; sleep 1d' & wait",
 			"t/eventually_x=! kill -0 $(cat /child)")

@@ -95,6 +95,8 @@ type File struct {
 	Services []string // the guests of a Compose file
 	Ports    []publish.Port
 
+	Lasting []string // the Services whose programs have outlasted a survey
+
 	Warnings []string // about what is valid, but probably not meant
 
 	ownReady bool

@@ -67,6 +67,12 @@ func (f *File) Fit(s Survey) {
 			}
 		}
 	}
+	f.Lasting = s.Running
+	f.aim(s)
+}
+
+// aim chooses the default faults.
+func (f *File) aim(s Survey) {
 	if !f.Draw.Default {
 		return
 	}

@@ -45,7 +45,7 @@ func ParseFor(src Source, s *spec.Spec) (*File, error) {
 	if f.Ports, f.Services = publish.Of(s), guests; len(guests) > 0 {
 		f.Ready = slices.Insert(f.Ready, 0, f.Health(firstHealth))
 		f.Heal = append(f.Heal, f.Health(laterHealth)) // the file's own steps may bring a service back
-		f.Fit(f.guess())
+		f.aim(f.guess())
 	}
 	return f, nil
 }

@@ -10,6 +10,7 @@ const (
 	Unclear   Cause = iota
 	Assertion       // the test has got a wrong answer
 	Outage          // it could not reach a service, or that was not ready
+	Mixed           // it ends with an outage, but what it has said before may be about a wrong answer
 )
 
 // outage has the words of sockets and HTTP, and those of the clients of Redis, PostgreSQL, MySQL, MongoDB and Kafka.

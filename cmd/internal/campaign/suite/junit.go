@@ -47,8 +47,7 @@ func (f finding) of(test string) Failure {
 	failure := Failure{Test: test, Reason: line, Detail: f.Text, Cause: causeOf(f.Type + " " + line)}
 	switch {
 	case line == "Failed": // Go's reporters say no more
-		failure.Reason = lastMessage(f.Text)
-		failure.Cause = causeOf(failure.Reason)
+		return goFailure(test, f.Text)
 	case strings.Contains(line, "Failed: Timeout"): // of pytest-timeout
 	case assertionType.MatchString(f.Type) || assertionText.MatchString(line):
 		failure.Cause = Assertion

@@ -1,7 +1,9 @@
 package suite
 
 import (
+	"cmp"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -32,14 +34,20 @@ func problemIn(output string) string {
 	return ""
 }
 
-// goFailures returns the failed tests of "go test", each with what it has logged.
-func goFailures(output string) (all []Failure) {
+// readGo adds what "go test" has printed. That names the tests that pass only with -v.
+func (r *Report) readGo(output string) {
 	var failed []string
+	var skipped bool
 	logs, test := map[string][]string{}, ""
 	for line := range strings.Lines(output) {
 		if found := goTest.FindStringSubmatch(line); found != nil {
-			if test = found[2]; found[1] == "FAIL" {
-				failed = append(failed, test)
+			switch test = found[2]; found[1] {
+			case "FAIL":
+				r.Ran, failed = r.Ran+1, append(failed, test)
+			case "PASS":
+				r.Ran++
+			case "SKIP":
+				skipped = true
 			}
 		} else if strings.HasPrefix(line, "    ") || strings.HasPrefix(line, "panic: ") {
 			logs[test] = append(logs[test], line)
@@ -50,21 +58,33 @@ func goFailures(output string) (all []Failure) {
 		if log == "" && i+1 < len(failed) && strings.HasPrefix(failed[i+1], test+"/") { // only a part of it has
 			continue
 		}
-		reason := lastMessage(log)
-		all = append(all, Failure{Test: test, Reason: reason, Detail: log, Cause: causeOf(reason)})
+		r.Failures = append(r.Failures, goFailure(test, log))
 	}
-	return all
+	if skipped && r.Ran == 0 {
+		r.Problem = cmp.Or(r.Problem, noTests)
+	}
 }
 
-var goMessage = regexp.MustCompile(`(?m)^ +\S+\.go:\d+:|^panic: `)
+var (
+	goMessage = regexp.MustCompile(`(?m)^ +\S+\.go:\d+:|^panic: `)
+	// goPlace finds the names of files and, in testify's messages, of tests. They may sound like an outage.
+	goPlace = regexp.MustCompile(`(?m)\S+\.go:\d+|^\s*(Test:|--- FAIL:) .*`)
+)
 
-// lastMessage returns the last entry in the log of a Go test. Earlier ones may report errors that the test retried.
-func lastMessage(log string) string {
-	all := goMessage.FindAllStringIndex(log, -1)
-	if len(all) == 0 {
-		return "it has failed"
+// goFailure reads the log of a Go test, which does not say which of its entries have made the test fail.
+func goFailure(test, log string) Failure {
+	f := Failure{Test: test, Reason: "it has failed", Detail: log}
+	for _, at := range slices.Backward(goMessage.FindAllStringIndex(log, -1)) {
+		entry := log[at[0]:]
+		cause := causeOf(goPlace.ReplaceAllString(entry, ""))
+		if len(log) == len(f.Detail) { // the last one
+			f.Reason, f.Cause = strings.Join(strings.Fields(entry), " "), cause
+		} else if f.Cause == Outage && cause != Outage {
+			f.Reason, f.Cause = strings.Join(strings.Fields(entry), " ")+"; later "+f.Reason, Mixed
+		}
+		log = log[:at[0]]
 	}
-	return strings.Join(strings.Fields(log[all[len(all)-1][0]:]), " ")
+	return f
 }
 
 // failureIn describes a command that has failed without naming a test.

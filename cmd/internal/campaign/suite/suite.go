@@ -31,7 +31,7 @@ type Run struct {
 
 // Report is what a run has shown.
 type Report struct {
-	Ran      int // tests that were not skipped; 0 without a JUnit file
+	Ran      int // tests that were not skipped; 0 if the command does not say
 	Failures []Failure
 	Problem  string // why the run cannot count as a pass, whatever its exit status
 	Unread   bool   // a JUnit file could not be read, so failures may be missing
@@ -84,7 +84,8 @@ func (r *Run) End(status int, output string) (report Report) {
 	output = colours.ReplaceAllString(output, "")
 	found, err := r.readAll(&report)
 	if !found {
-		report.Problem, report.Failures = problemIn(output), goFailures(output)
+		report.Problem = problemIn(output)
+		report.readGo(output)
 	}
 	switch {
 	case err != nil:

@@ -26,6 +26,8 @@ func project(t *testing.T, files map[string]string) string {
 	return dir
 }
 
+var marks = map[suite.Cause]string{suite.Assertion: "!", suite.Outage: "-", suite.Unclear: "?", suite.Mixed: "?-"}
+
 // report runs a command, and sums its report up. A mark follows each failed test, and stands for its cause.
 func report(t *testing.T, dir, command string, alone bool) string {
 	run := suite.Run{Command: command, Dir: dir, JUnit: filepath.Join(t.TempDir(), "it's here.xml"), Alone: alone}
@@ -35,7 +37,7 @@ func report(t *testing.T, dir, command string, alone bool) string {
 	r := run.End(cmd.ProcessState.ExitCode(), string(output))
 	said := fmt.Sprint(r.Ran, " ran")
 	for _, f := range r.Failures {
-		said += ", " + f.Test + map[suite.Cause]string{suite.Assertion: "!", suite.Outage: "-", suite.Unclear: "?"}[f.Cause]
+		said += ", " + f.Test + marks[f.Cause]
 	}
 	return said + ". " + r.Problem
 }
@@ -112,16 +114,19 @@ func TestSources(t *testing.T) {
 
 func TestRun_OfGoTest(t *testing.T) {
 	mustrun.Need(t, mustrun.Tools)
-	dir := project(t, map[string]string{"go.mod": "module m\n", "m_test.go": `package m
+	dir := project(t, map[string]string{"go.mod": "module m\n", "reconnect_test.go": `package m
 import "testing"
 func TestGood(t *testing.T) { t.Log("fine") }
 func TestDown(t *testing.T) { t.Run("part", func(t *testing.T) { t.Fatal("connection refused") }) }
 func TestLost(t *testing.T) { t.Log("timeout; trying again"); t.Error("20 writes are lost") }
+func TestBoth(t *testing.T) { t.Error("20 writes are lost"); t.Log("closing the connection") }
+func TestSkip(t *testing.T) { t.Skip() }
 `})
 	for args, want := range map[string]string{
-		"":          "0 ran, TestDown/part-, TestLost?. ",
-		"-v | cat":  "0 ran, TestDown/part-, TestLost?. ",
-		"-run Typo": "0 ran. no tests ran",
+		"":             "4 ran, TestDown/part-, TestLost?, TestBoth?-. ",
+		"-v | cat":     "5 ran, TestDown/part-, TestLost?, TestBoth?-. ",
+		"-v -run Skip": "0 ran. no tests ran",
+		"-run Typo":    "0 ran. no tests ran",
 	} {
 		if got := report(t, dir, "go test -vet=off ./... "+args, true); got != want {
 			t.Errorf("go test %s: %q, want %q", args, got, want)

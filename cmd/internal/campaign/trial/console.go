@@ -177,6 +177,17 @@ func (v *visit) readLog(
 	return end, trimmed, err
 }
 
+// readWholeLog is for what only the console records.
+func (v *visit) readWholeLog(ctx context.Context, guest string, to io.Writer) error {
+	ctx, cancel := context.WithTimeout(ctx, callTime)
+	defer cancel()
+	_, trimmed, err := v.readLog(ctx, guest, 0, false, to)
+	if trimmed {
+		return errors.New("the node has dropped a part of the console")
+	}
+	return err
+}
+
 // followLog is readLog with follow. A node looks at a followed log only every 100 ms, but at once for a new call. So
 // followLog makes one when hint says that there is something to see.
 func (v *visit) followLog(

@@ -8,9 +8,10 @@ import (
 )
 
 // withoutGoCache returns the variable that keeps "go test" from repeating the result of an earlier trial. The user's
-// own flags follow, and so have the last word.
-func withoutGoCache() string {
-	return strings.TrimSpace("GOFLAGS=-count=1 " + cmp.Or(os.Getenv("GOFLAGS"), storedGoFlags()))
+// own flags follow any further ones, and so have the last word.
+func withoutGoCache(further ...string) string {
+	flags := append(further, cmp.Or(os.Getenv("GOFLAGS"), storedGoFlags()))
+	return strings.TrimSpace("GOFLAGS=-count=1 " + strings.Join(flags, " "))
 }
 
 // storedGoFlags returns those of "go env -w", which the variable would hide.

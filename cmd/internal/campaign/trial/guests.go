@@ -18,6 +18,8 @@ const CrashCheck = "no guest crashes"
 // settleTime is how long a busy node may take to report that a guest runs.
 const settleTime = 10 * time.Second
 
+const allow = `; if that is planned, name it in "may-end"`
+
 // guestStates has what the nodes say about the guests, by their names.
 type guestStates map[string]*api.GuestStatus
 
@@ -90,6 +92,8 @@ func (c *course) accountForGuests(ctx context.Context) {
 			c.noteCrash(guest, a.failed)
 		case a.broken != "" && (!planned || c.hasFailed()):
 			c.lose(fmt.Sprintf("Fermata could not set up the container %s: %s", guest, a.broken))
+		case a.completed && !planned && slices.Contains(c.File.Lasting, guest):
+			c.doubt("the program of " + guest + " has ended with status 0" + allow)
 		default:
 			c.accountFor(guest, c.before[guest], now[guest], planned)
 		}
@@ -106,7 +110,7 @@ func (c *course) noteCrash(guest, why string) {
 }
 
 func (c *course) accountFor(guest string, before, now *api.GuestStatus, mayEnd bool) {
-	const dead, allow = api.GuestState_GUEST_STATE_DEAD, `; if that is planned, name it in "may-end"`
+	const dead = api.GuestState_GUEST_STATE_DEAD
 	poweredOff := now.GetEnding() == api.GuestEnding_GUEST_ENDING_POWERED_OFF
 	why := oneLine(now.GetReason())
 	switch {

@@ -34,13 +34,8 @@ func (h harnessed) Run(ctx context.Context, guest, line string, stdin io.Reader,
 }
 
 func (h harnessed) ReadLog(ctx context.Context, guest string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTime)
-	defer cancel()
 	var all bytes.Buffer
-	_, trimmed, err := h.readLog(ctx, guest, 0, false, &all)
-	if trimmed {
-		err = errors.New("the node has dropped a part of the console")
-	}
+	err := h.readWholeLog(ctx, guest, &all)
 	return all.Bytes(), err
 }
 

@@ -5,11 +5,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/scenario"
+	"fermata/cmd/internal/container/plan"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/injection"
@@ -40,18 +40,29 @@ func Survey(found *scenario.Survey) Way {
 				_, counted := c.tests[s.Host]
 				return !s.Tests || counted
 			}))
-			if !c.File.Draw.Default {
+			if found.Running = c.runningServices(ctx); !c.File.Draw.Default {
 				return nil
-			}
-			for _, r := range c.do(ctx, c.File.Health(callTime), c.attempt) {
-				if !r.passed() || !strings.Contains(r.output, "has ended") { // a failed health check says that, too
-					found.Running = append(found.Running, r.guest)
-				}
 			}
 			_ = wait.For(ctx, leastSurvey-time.Since(counting)) // the counters are cleared in any case
 			return c.readCounts(ctx, found)
 		})
 	}
+}
+
+// runningServices returns the guests of those whose programs have not ended for good, even if they are unhealthy.
+func (c *course) runningServices(ctx context.Context) (guests []string) {
+	if len(c.File.Services) == 0 {
+		return nil
+	}
+	// With a port, any last end is a failure. The guest itself listens on this one.
+	ask := c.File.Health(callTime)
+	ask.Run = plan.Init + " " + plan.HealthArgument + " 22"
+	for _, r := range c.do(ctx, ask, c.attempt) {
+		if r.status != plan.HealthFailed {
+			guests = append(guests, r.guest)
+		}
+	}
+	return guests
 }
 
 // span returns for how long the load has kept the guests at work.

@@ -40,7 +40,8 @@ func (v *visit) runTests(ctx context.Context, s scenario.Step) (r testRun) {
 	defer cancel()
 	name := filepath.Join(v.dir, fmt.Sprint("tests-", v.host.runs.Add(1)))
 	run := suite.Run{Command: s.Host, Dir: v.File.Dir, JUnit: name + ".xml", Alone: !v.SideBySide}
-	env, begun := append(run.Begin(), "TMPDIR="+v.host.temporary), time.Now()
+	verbose := withoutGoCache("-test.v=true") // or "go test" would not tell that it skips tests
+	env, begun := append(run.Begin(), "TMPDIR="+v.host.temporary, verbose), time.Now()
 	defer func() {
 		r.begun, r.took = begun, time.Since(begun)
 		v.noteTests(s, r)
@@ -123,6 +124,9 @@ func (v *visit) checkWithTests(ctx context.Context, s scenario.Step) {
 	// Only the JUnit file or a test's own log shows that an outage is all that it has met.
 	for len(v.File.Services) > 0 && len(r.Failures) > 0 && r.Failures[0].Test != "" &&
 		r.first(suite.Assertion, suite.Unclear) == nil && r.begun.Before(patience) && wait.For(ctx, longestPause) == nil {
+		if f := r.first(suite.Mixed); f != nil {
+			v.doubt(verdict.Describe("test", f.Test, "", oneLine(f.Reason)) + "; that may be a bug or just a slow start")
+		}
 		v.record(outcome.HealEvent, scenario.Step{Name: s.Name}, r.result)
 		r = v.runTests(ctx, s)
 	}
@@ -138,7 +142,7 @@ func (v *visit) loadWithTests(ctx context.Context, phase time.Time, s scenario.S
 		r := v.runTests(ctx, s)
 		l.Ran, l.Pending = l.Ran || r.ran, r.halted
 		l.Judged = v.recordTests(s, r, s.Check)
-		if f := r.first(suite.Unclear); f != nil && s.Wary && !l.Judged {
+		if f := r.first(suite.Unclear, suite.Mixed); f != nil && s.Wary && !l.Judged {
 			v.doubt(verdict.Describe("test", cmp.Or(f.Test, s.Name), "", oneLine(f.Reason)) +
 				`; that may be a bug or just the fault, so say what counts with --under-faults or "check"`)
 		}

@@ -164,7 +164,7 @@ func (c *course) open(ctx context.Context, faults []scenario.Fault) (strikes []*
 // finish ends the load and checks the guests.
 func (c *course) finish(ctx context.Context, load *carried) {
 	load.settle()
-	if c.harness != nil {
+	if c.harness != nil && len(c.unready) == 0 { // or its last command could fail for being too early
 		c.harness.Finish(ctx)
 	}
 	c.showAll()

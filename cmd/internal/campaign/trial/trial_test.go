@@ -426,6 +426,7 @@ func TestInit_SaysWhoIsToBlame(t *testing.T) {
 		{plan.Fails + "\n" + plan.Prefix + "db has ended\n", passes, fail, "db has ended"},
 		{plan.Broken + "\n" + plan.Prefix + "mount: EIO\n", fails, open, "container a: mount: EIO"},
 		{plan.Restarts + "db has ended with status 139 (segmentation fault)\n", passes, fail, "139"},
+		{plan.Restarts + "sh has ended with status 134; it starts again\n", passes, fail, "134"},
 		{strings.Repeat(exits, 5), passes, pass, ""},
 		{strings.Repeat(exits, 5), passes + unhealed, fail, "has ended 5 times"},
 		{strings.Repeat(plan.Restarts+plan.Killed+"\n", 5), passes + unhealed, open, "healing step"},

@@ -82,7 +82,10 @@ const Broken = Prefix + "the container cannot be set up"
 // Restarts begins the line which says why the program is started again.
 const Restarts = Prefix + "restarting: "
 
-// Killed is part of that line, or of another, if the fault kill-process has ended the program.
+// Ended precedes the status in each line about the end of a process.
+const Ended = "has ended with status "
+
+// Killed is part of such a line if the fault kill-process has ended the program.
 const Killed = "was killed by a fault"
 
 // HealthArgument makes the init's program run the health check now, and print what it has found. Any user may call it.

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/cmd/internal/container/plan"
 )
 
 // signalled is what a shell adds to the number of a signal, to make it an exit status.
@@ -24,7 +26,7 @@ type Ending struct {
 
 // String completes a sentence that begins with the name of the program.
 func (e Ending) String() string {
-	said := fmt.Sprint("has ended with status ", e.Status)
+	said := fmt.Sprint(plan.Ended, e.Status)
 	if e.Signal != 0 {
 		said += fmt.Sprintf(" (%s)", e.Signal)
 	}
