@@ -26,7 +26,7 @@ services:
     image: oci:layout
     restart: on-failure
     command: sh -c 'until [ -s /end ]; do sleep 1; done; how=$$(cat /end); rm /end; sh -c "$$how"; exit'
-    healthcheck: {test: "! rm /sick", interval: 1h}
+    healthcheck: {test: "! rm /sick", interval: 1h, start_period: 1h, start_interval: 1s}
 `
 
 // TestLong_ServicesThatAreLateOrEnd shows what "up" waits for, and which ends of a program a campaign minds. It takes

@@ -19,7 +19,7 @@ import (
 const maxStandIns = 8
 
 // Prepare waits until the guests are ready, and sets them up. Commands on the host get dir for their files. It tells
-// what it is doing.
+// what it is doing, from several goroutines.
 func Prepare(ctx context.Context, s Stage, dir string, tell func(string)) error {
 	v := newVisit(ctx, s, 0, s.File.Seed, dir)
 	defer v.close()
@@ -39,13 +39,31 @@ func Prepare(ctx context.Context, s Stage, dir string, tell func(string)) error 
 		}
 		return nil
 	}
-	if err := phase("ready", s.File.Ready, v.insist); err != nil {
+	if err := phase("ready", s.File.Ready, v.insistAloud(tell)); err != nil {
 		return err
 	}
 	if err := phase("setup", s.File.Setup, v.attempt); err != nil {
 		return err
 	}
 	return v.awaitHarness(ctx, tell)
+}
+
+// explainEvery is the longest time for which a step fails in silence.
+const explainEvery = time.Minute
+
+// insistAloud is insist, but tells now and then why the step has not passed yet.
+func (v *visit) insistAloud(tell func(string)) way {
+	return func(ctx context.Context, s scenario.Step, guest string) result {
+		told := time.Now()
+		return insistOn(ctx, s, guest, func(ctx context.Context, s scenario.Step, guest string) result {
+			r := v.attempt(ctx, s, guest)
+			if !r.passed() && ctx.Err() == nil && time.Since(told) > min(explainEvery, s.Timeout/10) {
+				tell(verdict.Describe("still waiting for ready step", s.Name, guest, verdict.WithLastLine(r.reason, r.output)))
+				told = time.Now()
+			}
+			return r
+		})
+	}
 }
 
 // syncTime limits Sync.

@@ -64,8 +64,13 @@ func (v *visit) attempt(ctx context.Context, s scenario.Step, guest string) resu
 	return v.useConsole(ctx, s, guest)
 }
 
-// insist does a step until it passes. Of the failures, it prefers one that says more than that the time was up.
-func (v *visit) insist(ctx context.Context, s scenario.Step, guest string) (r result) {
+// insist does a step until it passes.
+func (v *visit) insist(ctx context.Context, s scenario.Step, guest string) result {
+	return insistOn(ctx, s, guest, v.attempt)
+}
+
+// insistOn repeats attempt. Of the failures, it prefers one that says more than that the time was up.
+func insistOn(ctx context.Context, s scenario.Step, guest string, attempt way) (r result) {
 	_ = wait.Backoff(ctx, firstPause, longestPause, func() (bool, error) { // r says how it has ended
 		limit := s.Timeout
 		if s.Type != "" {
@@ -73,7 +78,7 @@ func (v *visit) insist(ctx context.Context, s scenario.Step, guest string) (r re
 		}
 		once, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		if next := v.attempt(once, s, guest); next.passed() || r.verdict == "" || ctx.Err() == nil && !expired(ctx) {
+		if next := attempt(once, s, guest); next.passed() || r.verdict == "" || ctx.Err() == nil && !expired(ctx) {
 			r = next
 		}
 		if s.Hopeless != 0 && r.status == s.Hopeless {

@@ -376,6 +376,16 @@ checks: [{name: seed, run: 'echo $FERMATA_GUEST $FERMATA_SEED; test $GUEST = a'}
 	}
 }
 
+func TestPrepare_SaysWhyItStillWaits(t *testing.T) {
+	w := newWorld(t)
+	s := w.stage(passes + "ready: [{name: up, host: test -e told || ! echo no quorum, timeout: 20s}]")
+	must(t, trial.Prepare(t.Context(), s, w.dir, func(doing string) {
+		if strings.Contains(doing, "no quorum") {
+			must(t, os.WriteFile(filepath.Join(w.dir, "told"), nil, 0o600))
+		}
+	}))
+}
+
 func TestPrepare(t *testing.T) {
 	w := newWorld(t)
 	prepare := func(text string) error {
