@@ -30,7 +30,7 @@ services:
 `
 
 // TestLong_ServicesThatAreLateOrEnd shows what "up" waits for, and which ends of a program a campaign minds. It takes
-// about 3 minutes.
+// about 4 minutes.
 func TestLong_ServicesThatAreLateOrEnd(t *testing.T) {
 	lab, dir := newLab(t), newProject(t)
 	must(t, containers.Write(t.Context(), dir+"/layout", v1.Config{}, dir+"/image"))
@@ -42,6 +42,14 @@ func TestLong_ServicesThatAreLateOrEnd(t *testing.T) {
 		t.Errorf("up has not waited for the port: %v", err)
 	}
 	down(t, lab, "shop")
+
+	must(t, os.WriteFile(dir+"/typo.yaml", []byte(`services:
+  app: {image: "oci:layout", command: sh -c 'until netstat -tn | grep -q :22; do sleep 0.2; done; sleep 3; exit 7'}
+`), 0o644))
+	if said, err := up(t, lab, dir+"/typo.yaml", "typo"); err == nil || !strings.Contains(said, "status 7") {
+		t.Errorf("up has not noticed a program that fails soon after the first login: %v", err)
+	}
+	down(t, lab, "typo")
 
 	const taken = "; while [ -e /end ]; do sleep 1; done; sleep 3"
 	must(t, os.WriteFile(dir+"/campaign.yaml", []byte(`spec: compose.yaml

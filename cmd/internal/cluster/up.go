@@ -14,6 +14,7 @@ import (
 
 	"fermata/cmd/internal/access"
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/cluster/services"
 	"fermata/cmd/internal/container"
 	"fermata/cmd/internal/container/plan"
 	"fermata/cmd/internal/lab/control"
@@ -111,7 +112,7 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
 		if cloudInit && (len(guests) == 0 || unseen) {
 			return app.Usagef("--wait-cloud-init needs guests with cloud_init, and a gateway on a network of each")
 		}
-		containers, services := containersOf(s), servicesOf(s)
+		containers, awaited := containersOf(s), services.Of(s)
 		canonical, err := o.toSend(c.Context(), &files, s, ports)
 		if err != nil {
 			return err
@@ -129,7 +130,7 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
 					if err := o.awaitBoot(ctx, conn, guests, timeout, cloudInit); err != nil {
 						return err
 					}
-					return o.awaitServices(ctx, conn, services, until)
+					return awaited.Await(ctx, conn, until, func(g access.Guest) { o.Env.Notice("%s is ready", g) })
 				})
 			}
 			if err != nil {
@@ -230,7 +231,8 @@ func (o *operator) createAndStart(ctx context.Context, conn *remote.Conn, name s
 	o.Env.OnInterrupt("the start is abandoned, and guests that run already keep running")
 	created, err := conn.CreateCluster(ctx, &api.CreateClusterRequest{SpecYaml: canonical})
 	if fault.ClassOf(err) == fault.Exists {
-		return nil, fault.WithHint(err, "choose another name, or use fermata cluster start or fermata cluster wait")
+		return nil, fault.WithHint(err,
+			"choose another name, or use fermata cluster start or fermata cluster wait; fermata down removes it")
 	}
 	if err != nil {
 		return nil, err

@@ -95,6 +95,9 @@ const HealthArgument = "health"
 // Unhealthy is the first line that HealthArgument prints if the regular checks have used up their retries.
 const Unhealthy = "the container is unhealthy"
 
+// Unchecked ends what HealthArgument prints if it knows only that the program runs.
+const Unchecked = " runs, and has no health check"
+
 // The exit statuses of HealthArgument.
 const (
 	HealthGood   = 0 // the program runs and passes, or it has ended for good with status 0

@@ -47,7 +47,7 @@ func (s *Supervisor) Examine() health.Report {
 	case time.Since(r.begun) < r.probation: // a program that fails again and again also runs at times
 		return health.Report{Status: plan.HealthNotYet, Reason: now.why + ", and has only just been started again"}
 	}
-	return health.Report{Reason: s.name() + " runs, and has no health check", Unchecked: true}
+	return health.Report{Reason: s.name() + plan.Unchecked, Unchecked: true}
 }
 
 // report is for a program that does not run.

@@ -1,6 +1,8 @@
-package cluster
+// Package services waits until the containers that a cluster runs as services are ready.
+package services
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,17 +23,26 @@ import (
 // for a faster machine than an emulated one.
 const forbearance = time.Minute
 
+// settling is how long a program must keep running if nothing else shows that it is well. Most find a mistake in their
+// settings within that time.
+const settling = 5 * time.Second
+
 // service is a container whose guest outlives its program, so that a login proves little.
 type service struct {
 	access.Guest
 	ports         []string // one of them should listen, unless it has a health check
 	session       *access.Session
 	ready, failed bool
+	runsSince     time.Time // when it was first seen to run without a health check or ports
 	said          string    // by its last check
 	wellAt        time.Time // when it was last not known to be unhealthy, or deaf at its ports
 }
 
-func servicesOf(s *spec.Spec) (all []*service) {
+// Set has the services of a cluster.
+type Set []*service
+
+// Of returns those of a specification whose containers have not become guests yet.
+func Of(s *spec.Spec) (all Set) {
 	for _, g := range s.Guests {
 		if g.Container != nil && g.Container.Restart != "" && s.HasLogin(g) {
 			one := &service{Guest: access.Guest{Cluster: s.Name, Name: g.Name}, said: "it has not answered"}
@@ -64,6 +75,10 @@ func (s *service) check(ctx context.Context, conn *remote.Conn) {
 		s.logOut()
 	default:
 		s.ready, s.said = status == plan.HealthGood, strings.ReplaceAll(strings.TrimSpace(out.String()), "\n", ": ")
+		if s.ready && len(s.ports) == 0 && strings.HasSuffix(s.said, plan.Unchecked) {
+			s.runsSince = cmp.Or(s.runsSince, time.Now())
+			s.ready = time.Since(s.runsSince) > settling
+		}
 		if status == plan.HealthNoPort && !s.wellAt.IsZero() {
 			if time.Since(s.wellAt) > forbearance { // it may never listen, and Docker would not wait for that
 				s.ports = nil
@@ -84,8 +99,8 @@ func (s *service) logOut() {
 	}
 }
 
-// awaitServices waits until all are healthy or have completed, as "docker compose up --wait" does.
-func (o *operator) awaitServices(parent context.Context, conn *remote.Conn, all []*service, until time.Time) error {
+// Await waits until all are healthy or have completed, as "docker compose up --wait" does.
+func (all Set) Await(parent context.Context, conn *remote.Conn, until time.Time, onReady func(access.Guest)) error {
 	ctx, cancel := context.WithDeadline(parent, until)
 	defer cancel()
 	for _, s := range all {
@@ -97,7 +112,7 @@ func (o *operator) awaitServices(parent context.Context, conn *remote.Conn, all 
 		for _, s := range all {
 			if was := s.ready; last || !was {
 				if s.check(ctx, conn); s.ready && !was {
-					o.Env.Notice("%s is ready", s.Guest)
+					onReady(s.Guest)
 				}
 			}
 		}
@@ -105,17 +120,17 @@ func (o *operator) awaitServices(parent context.Context, conn *remote.Conn, all 
 		case parent.Err() != nil:
 			return context.Cause(parent)
 		case slices.ContainsFunc(all, failed):
-			return describeServices(all, failed, "has failed")
+			return all.describe(failed, "has failed")
 		case !waiting && last:
 			return nil
 		case waiting && wait.For(ctx, time.Second) != nil && parent.Err() == nil:
-			return fault.Wrap(fault.Deadline, describeServices(all, waits, "is not ready in time"), "")
+			return fault.Wrap(fault.Deadline, all.describe(waits, "is not ready in time"), "")
 		}
 	}
 	return nil
 }
 
-func describeServices(all []*service, concerned func(*service) bool, state string) error {
+func (all Set) describe(concerned func(*service) bool, state string) error {
 	var each []string
 	for _, s := range all {
 		if concerned(s) {
