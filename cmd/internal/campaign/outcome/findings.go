@@ -16,7 +16,7 @@ func (c Campaign) Findings() (all []string) {
 	}
 	for _, l := range c.Loads {
 		if l.Failed > 0 {
-			say(`Load "%s" has failed in %d of %s, as a load may under faults. The first reason was: %s`,
+			say(`Load "%s" has failed in %d of %s. Only its checks count for a verdict. The first reason was: %s`,
 				l.Name, l.Failed, plural.Count(l.Trials, "trial"), l.Failure)
 		}
 	}
@@ -28,7 +28,7 @@ func (c Campaign) Findings() (all []string) {
 		say("These results leave out %s, because of --retry.", plural.Count(c.Retried, "inconclusive trial"))
 	}
 	if cuts := c.PowerCuts; cuts.Struck > 0 {
-		say("Besides the page cache, a disk has lost unflushed writes in %d of %s.",
+		say("Each power cut loses the page cache. In %d of %s, a disk has also lost writes from its own cache.",
 			cuts.Lossy, plural.Count(cuts.Struck, "power cut"))
 	}
 	for _, s := range c.Sometimes {

@@ -10,7 +10,7 @@ const (
 	Unclear   Cause = iota
 	Assertion       // the test has got a wrong answer
 	Outage          // it could not reach a service, or that was not ready
-	Mixed           // it ends with an outage, but what it has said before may be about a wrong answer
+	Mixed           // it tells of an outage, but also of what may be a wrong answer
 )
 
 // outage has the words of sockets and HTTP, and those of the clients of Redis, PostgreSQL, MySQL, MongoDB and Kafka.
@@ -20,9 +20,16 @@ var outage = regexp.MustCompile(`(?i)connect|conn(refused|reset|aborted)|time[d 
 	`(operational|interface|protocol|read|loading|readonly)error|is loading|starting up|shutting down|in recovery|` +
 	`read.only replica|(no|not) ?(master|primary|leader|brokers)|(master|cluster)down`)
 
+// complaint has the words of a test that compares, and the errors that tests raise by themselves.
+var complaint = regexp.MustCompile(`(?i)\b(want(ed)?|expected|twice|duplicate[ds]?|missing|mismatch|stale|wrong)\b|` +
+	`\d \w* ?lost|lost \d|!=|^\s*(java\.lang\.)?((runtime|value)error|(illegalstate)?exception)\b`)
+
 func causeOf(message string) Cause {
-	if outage.MatchString(message) {
-		return Outage
+	switch {
+	case !outage.MatchString(message):
+		return Unclear
+	case complaint.MatchString(message):
+		return Mixed
 	}
-	return Unclear
+	return Outage
 }

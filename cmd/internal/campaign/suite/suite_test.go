@@ -54,6 +54,7 @@ def test_bare(): assert [] == [1]
 def test_told(): assert False, "lost"
 def test_fail(): pytest.fail("lost")
 def test_down(): raise ConnectionError("AssertionError")
+def test_own(): raise RuntimeError("4 after a timeout")
 def test_early(ready): pass
 def test_late(audit): pass
 def test_skip(): pytest.skip("no server")
@@ -63,7 +64,8 @@ func TestRun_OfPytest(t *testing.T) {
 	mustrun.Need(t, mustrun.Python)
 	dir := project(t, map[string]string{"t.py": tests, "bad.py": "import absent"})
 	for args, want := range map[string]string{
-		"t.py | cat": "7 ran, t.test_bare!, t.test_told!, t.test_fail!, t.test_down-, t.test_early?, t.test_late!. ",
+		"t.py | cat": "8 ran, t.test_bare!, t.test_told!, t.test_fail!, t.test_down-, t.test_own?-, " +
+			"t.test_early?, t.test_late!. ",
 
 		"t.py -k 'good or told' --junitxml=out/own.xml": "2 ran, t.test_told!. ",
 
@@ -89,6 +91,8 @@ func TestRun_OfOtherCommands(t *testing.T) {
 	}{
 		{"echo '<coverage/>' >coverage.xml", "0 ran. ", true},
 		{"exit 3", "0 ran, ?. ", true},
+		{"echo Lost connection: unexpected EOF; false", "0 ran, -. ", true},
+		{"echo 20 writes lost after reconnecting; false", "0 ran, ?-. ", true},
 		{"echo AssertionError: lost; false", "0 ran, !. ", true},
 		{"mkdir -p a/b; cp old.xml a/b", "2 ran, A.a!, A.b-. ", true},
 		{`cp old.xml "$FERMATA_JUNIT"`, "2 ran, A.a!, A.b-. ", false},

@@ -2,6 +2,7 @@ package testimony
 
 import (
 	"path"
+	"regexp"
 	"strings"
 )
 
@@ -36,6 +37,13 @@ func (c Command) Role() Role {
 		}
 	}
 	return ""
+}
+
+var nearRole = regexp.MustCompile(`(?i)^(first|(parallel|serial|singleton).?driver|anytime|eventually|finally)(\b|_)`)
+
+// Misnamed reports whether a file is no test command only because of a slip, as in "eventually-check".
+func (c Command) Misnamed() bool {
+	return c.Role() == "" && nearRole.MatchString(path.Base(string(c))) && !strings.HasPrefix(string(c), "helper_")
 }
 
 // Drives reports whether the command is one of the three kinds of driver.

@@ -45,6 +45,8 @@ func OfLine(line []byte) (_ Record, matters bool) {
 		return Record{}, false
 	case json.Unmarshal(line, &message) != nil && json.Unmarshal(finite(line), &message) != nil:
 		return garbled(line), true
+	case message.Assert == nil && bytes.Contains(line, []byte(`"assert_type"`)): // any other key would make it an event
+		return garbled(line), true
 	case message.Assert == nil:
 		return Record{Kind: SetUp}, message.Setup.Status == "complete"
 	}

@@ -28,6 +28,7 @@ func TestOfLine(t *testing.T) {
 			line("reachability", false, true, true),
 		},
 		Doubt: {
+			`{"assert_type":"always"}`, `{"antithesis_assertion":{"assert_type":"always"}}`,
 			"{", "[]", line("often", true, true, true), line("always", "null", true, false),
 			line("always", true, true, "null"), line("always", true, true, `"false"`),
 			line("always", true, true, true) + line("always", true, true, false),
@@ -38,6 +39,17 @@ func TestOfLine(t *testing.T) {
 			if r, matters := OfLine([]byte(l)); matters != (want != "") || matters && r.Kind != want {
 				t.Errorf("%s: %+v, %v, want %q", l, r, matters, want)
 			}
+		}
+	}
+}
+
+func TestCommand_Misnamed(t *testing.T) {
+	for c, want := range map[Command]bool{
+		"t/eventually-check.sh": true, "t/Finally_x": true, "t/parallel_driver.py": true, "t/serial-driver-a": true,
+		"t/eventually_check": false, "t/firstboot": false, "t/helper_first": false, "helper_t/first-x": false,
+	} {
+		if c.Misnamed() != want {
+			t.Errorf("%s: want %t", c, want)
 		}
 	}
 }

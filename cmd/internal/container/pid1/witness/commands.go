@@ -26,6 +26,8 @@ func survey() (commands []testimony.Command, problems []string) {
 	names, _ := fs.Glob(os.DirFS(testimony.Templates), "*/*") // the pattern is valid
 	for _, name := range names {
 		switch c, path := testimony.Command(name), filepath.Join(testimony.Templates, name); {
+		case c.Misnamed() && process.IsProgram(path):
+			problems = append(problems, path+" would never run; give it an exact prefix, such as eventually_ or helper_")
 		case c.Role() == "":
 		case process.IsProgram(path):
 			commands = append(commands, c)
