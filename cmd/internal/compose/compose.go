@@ -45,7 +45,7 @@ func Is(text []byte) bool {
 	has := func(name string) bool {
 		return slices.ContainsFunc(f.roots, func(root node) bool { return root.at(name).Node != nil })
 	}
-	return (has("services") || has("include") || f.isAncient()) && !has("guests") && !has("spec")
+	return (has("services") || has("service") || has("include") || f.isAncient()) && !has("guests") && !has("spec")
 }
 
 // isAncient reports whether a file has version 1 of the format, in which the services are at the top.

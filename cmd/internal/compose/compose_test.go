@@ -51,7 +51,7 @@ func same[T any](t *testing.T, got, want T) {
 func TestIs(t *testing.T) {
 	for text, want := range map[string]bool{
 		"\ufeffversion: '3'\r\nservices:\r\n  a: {}\r\n": true, `{"services": {}}`: true, "include: [a]": true,
-		"services:\n\ta: [": true, "name: a\n---\nservices: {}": true, "db: {image: a}": true,
+		"services:\n\ta: [": true, "name: a\n---\nservices: {}": true, "db: {image: a}": true, "service: {}": true,
 		"name: a\nguests: []": false, "spec: a\nservices: []": false, "spec:\n  services: {}": false, "": false,
 	} {
 		if Is([]byte(text)) != want {
@@ -276,6 +276,7 @@ secrets:
 func TestRead_FindsTheLinesOfTheLibrary(t *testing.T) {
 	for _, rest := range []string{
 		"user: ${U:?why} #! why\n    hostname: ${H?} #! variable H", "image: b #! already defined", "user: a: b #! not YAML",
+		"healthcheck: {interval: 3} #! needs a unit",
 		"ports: 80 #! must be", "ports: ['x:80'] #! invalid", "user: ${ #! interpolation", "mem_limit: much #! much",
 		"extends: {file: lost.yaml, service: a} #! no such file", "restart: often #! often", "pull_policy: maybe #! maybe",
 		"volumes: ['/a:/b:ro:z'] #! colons", "healthcheck: {test: [curl]} #! CMD", "extends: nobody #! not found",

@@ -76,6 +76,8 @@ func (r *report) objection(err error) {
 		return
 	}
 	said = regexp.MustCompile(`^validating .+?: |^decoding failed due to .+?: `).ReplaceAllString(said, "")
+	said = regexp.MustCompile(`(interval|timeout|_period) must be a string`).
+		ReplaceAllString(said, "$1 needs a unit, as in 30s")
 	r.problems = append(r.problems, r.subject(said).problem(nil, text.Clip(said, 500)))
 }
 

@@ -120,6 +120,6 @@ class Cluster:
             raise Error(f"fault {fault.id} has failed: {'; '.join(fault.failures)}", 11, "aborted")
 
     def _one(self, guest: str) -> str:
-        if not guest.replace("-", "").isalnum():
+        if not guest.replace("-", "").replace("_", "").isalnum():
             raise ValueError(f"guest {guest!r}: want the name of one guest")
         return f"{self.name}/{guest}"
