@@ -265,6 +265,20 @@ plans: [{faults: [{kind: pause, guests: c, for: 80ms}]}]`))
 	}
 }
 
+func TestShrink_TakesBackWhatFailedOnlyByLuck(t *testing.T) {
+	r := newRig(t)
+	r.run(exitFailed, r.file(boots+`confirm: 0
+checks:
+  - host: |
+      grep -q ^pause SEEN || exit 0
+      ! grep -q 'for 80ms' SEEN && ! mkdir once
+plans: [{faults: [{kind: reset, guests: a}, {kind: pause, guests: c, for: 80ms}]}]`))
+	got := document[outcome.Shrunk](r, 0, "shrink", r.out, "--tries", "1")
+	if !slices.Equal(got.Plan.Faults, []string{"pause guests=c for=80ms"}) || got.Plan.Failed != 1 || got.Minimal {
+		t.Errorf("%+v", got)
+	}
+}
+
 func TestShrink_NeedsAFailureThatRepeats(t *testing.T) {
 	r := newRig(t)
 	r.run(exitFailed, r.file(boots+"plans: [{name: x}]\nconfirm: 1\nchecks: [{host: test $FERMATA_TRIAL != 1}]"))

@@ -155,7 +155,7 @@ func (s shrunk) WriteTable(w io.Writer) error {
 		p.line("Check %q has failed without any fault.", s.Check)
 	}
 	if !s.Minimal {
-		p.line("The budget is spent; the same command continues the search.")
+		p.line("There may be smaller faults; the same command continues the search.")
 	}
 	p.line("It has failed in %d of %s. To repeat it:", s.Plan.Failed, plural.Count(s.Plan.Trials(), "further trial"))
 	p.line("  %s", s.Plan.Command)

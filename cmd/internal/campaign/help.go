@@ -182,7 +182,8 @@ still fails. DIRECTORY has the results of the campaign.
 A failure may not repeat, so each candidate has --tries trials. It must fail as
 often as the original does, or half as often if it has fewer faults. What
 remains has --tries trials again, and is added to the reports as a new plan. The
-command prints how often it failed, and its lines for a campaign's file.
+command prints how often it failed, and its lines for a campaign's file. If it
+has not failed at all, its faults get their earlier settings back.
 
 After Ctrl-C, or when --budget is spent, the same command continues from the
 smallest faults so far.`

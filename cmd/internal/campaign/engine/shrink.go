@@ -27,9 +27,9 @@ type shrinking struct {
 	order         trial.Order
 	result        outcome.Shrunk
 	tries, budget int
-	failures      int             // in tries trials of the faults with which the search began
-	length        int             // of the smallest faults so far
-	rejected      map[string]bool // candidates
+	failures      int              // in tries trials of the faults with which the search began
+	blunt         []scenario.Fault // the fewest faults so far, as they were when the last other one was dropped
+	rejected      map[string]bool  // candidates
 }
 
 // Shrink searches for the smallest faults with which the first failed check of a trial fails again. The future does
@@ -47,7 +47,7 @@ func (e *Engine) Shrink(ctx context.Context, t outcome.Trial, tries, budget int)
 		return outcome.Shrunk{}, err
 	}
 	plan := PlanOf(t)
-	lastTrial, lastPlan := e.Results.Last()
+	lastTrial, _ := e.Results.Last()
 	s := &shrinking{
 		Engine: e, lane: e.lane(), order: trial.Order{Number: lastTrial + 1, Plan: plan, Root: e.Results.Path},
 		result: outcome.Shrunk{Trial: t.Number, Check: failedCheck(t), Before: plan.Texts()},
@@ -60,20 +60,37 @@ func (e *Engine) Shrink(ctx context.Context, t outcome.Trial, tries, budget int)
 	if err := e.leave(ctx, s.lane); err != nil {
 		return s.result, err
 	}
-	plan.Number, plan.Name = max(lastPlan, e.File.Plans())+1, fmt.Sprintf("trial %d, shrunk", t.Number)
-	if err := e.Repeat(ctx, plan, tries); err != nil {
+	if err := s.confirm(ctx, plan, "shrunk"); err != nil {
 		return s.result, err
 	}
-	c, err := e.Results.Summary(e.File, lastTrial)
-	if err != nil {
-		return s.result, err
+	// With few tries, luck may have let faults through that are too short to strike reliably.
+	shortest := plan.YAML()
+	if plan.Faults = s.blunt; s.result.Plan.Failed == 0 && plan.YAML() != shortest {
+		s.result.Minimal, e.Results.State.Shrinking[t.Number] = false, s.blunt
+		if err := s.confirm(ctx, plan, "shrunk less"); err != nil {
+			return s.result, err
+		}
 	}
-	s.result.Plan, s.result.YAML = c.Plans[0], plan.YAML()
-	s.result.Plan.Command = e.Command(s.result.Plan.Trial)
 	if s.result.Minimal {
 		delete(e.Results.State.Shrinking, t.Number)
 	}
 	return s.result, e.Results.Save()
+}
+
+// confirm stores a plan with trials of its own, and makes it the result.
+func (s *shrinking) confirm(ctx context.Context, plan scenario.Plan, how string) error {
+	lastTrial, lastPlan := s.Results.Last()
+	plan.Number, plan.Name = max(lastPlan, s.File.Plans())+1, fmt.Sprintf("trial %d, %s", s.result.Trial, how)
+	if err := s.Repeat(ctx, plan, s.tries); err != nil {
+		return err
+	}
+	c, err := s.Results.Summary(s.File, lastTrial)
+	if err != nil {
+		return err
+	}
+	s.result.Plan, s.result.YAML = c.Plans[0], plan.YAML()
+	s.result.Plan.Command = s.Command(s.result.Plan.Trial)
+	return nil
 }
 
 func (s *shrinking) search(ctx context.Context) ([]scenario.Fault, error) {
@@ -93,7 +110,7 @@ func (s *shrinking) search(ctx context.Context) ([]scenario.Fault, error) {
 		return nil, fault.WithHint(fault.New(fault.Aborted, "the failure of trial %d %w in %s", s.result.Trial,
 			ErrNotRepeated, plural.Count(s.result.Trials, "trial")), "allow more with --tries and --budget")
 	}
-	s.failures, s.length = max(s.failures, 1), len(faults)
+	s.failures, s.blunt = max(s.failures, 1), faults
 	faults, err := search.Shrink(faults,
 		func(f scenario.Fault) []scenario.Fault { return f.Simpler(state.Guests) },
 		func(candidate []scenario.Fault) (bool, error) { return s.accept(ctx, candidate) })
@@ -107,7 +124,7 @@ func (s *shrinking) search(ctx context.Context) ([]scenario.Fault, error) {
 // would end with faults so short that they hardly ever hit. To be rid of a whole fault, half as often will do.
 func (s *shrinking) accept(ctx context.Context, faults []scenario.Fault) (bool, error) {
 	key, missing := scenario.Plan{Faults: faults}.YAML(), s.failures
-	if len(faults) < s.length {
+	if len(faults) < len(s.blunt) {
 		missing = (missing + 1) / 2
 	}
 	for left := s.tries; missing > 0; left-- {
@@ -125,7 +142,9 @@ func (s *shrinking) accept(ctx context.Context, faults []scenario.Fault) (bool, 
 	if state.Shrinking == nil {
 		state.Shrinking = map[int][]scenario.Fault{}
 	}
-	state.Shrinking[s.result.Trial], s.length = faults, len(faults)
+	if state.Shrinking[s.result.Trial] = faults; len(faults) < len(s.blunt) {
+		s.blunt = faults
+	}
 	return true, s.Results.Save()
 }
 
