@@ -25,14 +25,14 @@ func headlines(kept results) (string, error) {
 	list := fmt.Sprintf(
 		`- A checkpoint pauses one idle guest for %s ms. Eight that exchange datagrams pause for %s ms each.
 - A guest with one vCPU that rewrites 512 MiB at random and at full speed loses %s ms of work to a checkpoint.
-  It loses %s ms to QEMU's background snapshot.
+  It pauses for %s ms. It loses %s ms to QEMU's background snapshot.
 - A guest with 4 GiB of data answers %s s after a restart from the page cache begins. All its memory has arrived
   after %s s. A QEMU that has nothing to load answers after %s s.
 - In %s checkpoints and %s restarts of two guests, %s of %s datagrams were lost, duplicated or reordered.
 - With automatic recovery, four idle guests answer again %s s after a node dies.
 `,
 		figure("floor", "case=one guest", pause), figure("floor", "case=8 guests", pause),
-		figure("lostwork", writer+"auto", lost),
+		figure("lostwork", writer+"auto", lost), figure("lostwork", writer+"auto", pause),
 		figure("lostwork", writer+"background-snapshot", lost),
 		back("restart, first on its node"), back("restart, until all is loaded"), back("bare QEMU, memory in place"),
 		figure("loss", restarts, largest("checkpoints")), figure("loss", restarts, largest("restarts")),

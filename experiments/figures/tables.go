@@ -235,6 +235,14 @@ var details = map[string]table{
 		{"time, s", only("quantity=s", spread("values"))},
 		{"`explore` over this", only("quantity=share of explore", spread("values"))},
 	}},
+	"compose": {result: "compose", command: "campaign -parts compose -n 5 -rewinds 15", named: []line{
+		{"boot, until all are healthy", "of=boot"},
+		{"rollback, until all have answered", "of=rollback"},
+	}, columns: []column{
+		{"n", only("quantity=s", samples("values"))},
+		{"time, s", only("quantity=s", spread("values"))},
+		{"times sooner", only("quantity=times sooner", median("values"))},
+	}},
 	"storage": {result: "storage", command: "restart -parts storage -memory 2048", by: []string{"arm"},
 		columns: []column{
 			{"arm", label("arm")},
