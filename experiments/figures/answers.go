@@ -44,9 +44,9 @@ var answers = map[string]table{
 		{"until all memory has arrived", "arm=restart, until all is loaded"},
 		{"until 95 % are on huge pages", "arm=restart, until memory is on huge pages"},
 		{"`--eager`", "arm=restart --eager, anonymous"},
-		{"with 7b2673fe", "arm=restart --eager, anonymous, other binary"},
+		{"an earlier release", "arm=restart --eager, anonymous, other binary"},
 		{"`--eager`, shared memory", "arm=restart --eager, shared"},
-		{"with 7b2673fe", "arm=restart --eager, shared, other binary"},
+		{"an earlier release", "arm=restart --eager, shared, other binary"},
 	}, columns: []column{
 		{"512 MiB, ms", only("memory_mib=512", spread("values"))},
 		{"1 GiB, ms", only("memory_mib=1024", spread("values"))},
