@@ -45,7 +45,7 @@ func (k *Keeper) checkImages(
 ) error {
 	var total uint64
 	for _, image := range images {
-		for _, o := range image.GetObjects() {
+		for _, o := range restoredObjects(image) {
 			ref, _ := storage.RefOf(o) // checkObject reports the error
 			data, _ := reader.DataBytes(ref)
 			total += uint64(data)
@@ -60,19 +60,27 @@ func (k *Keeper) checkImages(
 	g, gctx := crew.New(ctx)
 	for i, image := range images {
 		g.Go(func() error {
-			for _, o := range image.GetObjects() {
+			for _, o := range restoredObjects(image) {
 				nonZero, err := k.checkObject(gctx, reader, o, depths[i], done)
 				if err != nil {
 					return fmt.Errorf("guest %s: %s %s: %w", image.Guest, o.Kind, o.Name, err)
 				}
-				if o.Kind != storage.KindBootFile || o.Name != provenance.BindsDisk { // only a refill reads that
-					space.addObject(image.Guest, o.Kind, nonZero)
-				}
+				space.addObject(image.Guest, o.Kind, nonZero)
 			}
 			return nil
 		})
 	}
 	return errors.Join(g.Wait(), updates.err())
+}
+
+// restoredObjects leaves out the copy of a container's bound files, which only a refill of the cache reads.
+func restoredObjects(image *api.GuestImage) (all []*api.ImageObject) {
+	for _, o := range image.GetObjects() {
+		if o.Kind != storage.KindBootFile || o.Name != provenance.BindsDisk {
+			all = append(all, o)
+		}
+	}
+	return all
 }
 
 // checkObject returns how many bytes a restore of the object writes. It omits pages of zeros.

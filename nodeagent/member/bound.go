@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
 
 	"fermata/imageio/basefile"
@@ -23,7 +24,7 @@ func (s resumedSession) includeBoundFiles(ctx context.Context, g *guestCut, imag
 	copy(file.SHA256[:], image.Files[i].Sha256)
 	var r *basefile.Reader
 	open := sync.OnceValue(func() (err error) { // most checkpoints take over the copy of the one before
-		if g.report.RestartNeeds != "" {
+		if strings.Contains(g.report.RestartNeeds, file.Path) {
 			return errors.New("the cache of containers is gone, or hangs")
 		}
 		if err = s.node.Images.Find(hostfile.As(ctx, g.Spec.GetUser()), file); err == nil {
