@@ -106,6 +106,10 @@ func (s *shrinking) search(ctx context.Context) ([]scenario.Fault, error) {
 			return nil, err
 		}
 	}
+	if s.failures == 0 && resumed && s.result.Trials < s.budget { // luck had let these faults through
+		delete(state.Shrinking, s.result.Trial)
+		return s.search(ctx)
+	}
 	if s.failures == 0 && !resumed {
 		return nil, fault.WithHint(fault.New(fault.Aborted, "the failure of trial %d %w in %s", s.result.Trial,
 			ErrNotRepeated, plural.Count(s.result.Trials, "trial")), "allow more with --tries and --budget")

@@ -95,10 +95,11 @@ type File struct {
 	Services []string // the guests of a Compose file
 	Ports    []publish.Port
 
-	Lasting []string // the Services whose programs have outlasted a survey
+	Lasting []string // the servers whose programs have outlasted a survey
 
 	Warnings []string // about what is valid, but probably not meant
 
+	chores   []string // the Services that may be meant to end: they have no ports, health check or restarts
 	ownReady bool
 	listed   []listedPlan
 	spec     specSource

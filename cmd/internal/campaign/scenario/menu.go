@@ -67,7 +67,7 @@ func (f *File) Fit(s Survey) {
 			}
 		}
 	}
-	f.Lasting = s.Running
+	f.Lasting = without(s.Running, f.chores)
 	f.aim(s)
 }
 

@@ -32,17 +32,20 @@ func (s services) expand(names []string) (all []string) {
 // ParseFor is Parse for a file whose specification is known. Targets may then name services, and trials wait for those
 // to be healthy.
 func ParseFor(src Source, s *spec.Spec) (*File, error) {
-	byName, guests := services{}, []string{}
+	byName, guests, chores := services{}, []string{}, []string{}
 	for _, g := range s.Guests {
 		if g.Container != nil && g.Container.Service != "" {
 			byName[g.Container.Service], guests = append(byName[g.Container.Service], g.Name), append(guests, g.Name)
+			if c := g.Container; len(c.Ports) == 0 && len(c.Health.Test) == 0 && c.Restart == spec.RestartNo {
+				chores = append(chores, g.Name)
+			}
 		}
 	}
 	f, err := parse(src, byName)
 	if err != nil {
 		return nil, err
 	}
-	if f.Ports, f.Services = publish.Of(s), guests; len(guests) > 0 {
+	if f.Ports, f.Services, f.chores = publish.Of(s), guests, chores; len(guests) > 0 {
 		f.Ready = slices.Insert(f.Ready, 0, f.Health(firstHealth))
 		f.Heal = append(f.Heal, f.Health(laterHealth)) // the file's own steps may bring a service back
 		f.aim(f.guess())

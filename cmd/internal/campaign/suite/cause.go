@@ -24,11 +24,14 @@ var outage = regexp.MustCompile(`(?i)connect|conn(refused|reset|aborted)|time[d 
 var complaint = regexp.MustCompile(`(?i)\b(want(ed)?|expected|twice|duplicate[ds]?|missing|mismatch|stale|wrong)\b|` +
 	`\d \w* ?lost|lost \d|!=|^\s*(java\.lang\.)?((runtime|value)error|(illegalstate)?exception)\b`)
 
+// cutShort is how clients of HTTP describe a body that has not arrived whole.
+var cutShort = regexp.MustCompile(`more expected|bytes, expected`)
+
 func causeOf(message string) Cause {
 	switch {
 	case !outage.MatchString(message):
 		return Unclear
-	case complaint.MatchString(message):
+	case complaint.MatchString(cutShort.ReplaceAllString(message, "")):
 		return Mixed
 	}
 	return Outage

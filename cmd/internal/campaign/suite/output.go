@@ -36,8 +36,17 @@ func problemIn(output string) string {
 
 // readGo adds what "go test" has printed. That names the tests that pass only with -v.
 func (r *Report) readGo(output string) {
-	var failed []string
 	var skipped bool
+	for _, one := range goPackage.Split(output, -1) { // packages may have tests of the same name
+		skipped = r.readGoPackage(one) || skipped
+	}
+	if skipped && r.Ran == 0 {
+		r.Problem = cmp.Or(r.Problem, noTests)
+	}
+}
+
+func (r *Report) readGoPackage(output string) (skipped bool) {
+	var failed []string
 	logs, test := map[string][]string{}, ""
 	for line := range strings.Lines(output) {
 		if found := goTest.FindStringSubmatch(line); found != nil {
@@ -60,9 +69,7 @@ func (r *Report) readGo(output string) {
 		}
 		r.Failures = append(r.Failures, goFailure(test, log))
 	}
-	if skipped && r.Ran == 0 {
-		r.Problem = cmp.Or(r.Problem, noTests)
-	}
+	return skipped
 }
 
 var (

@@ -92,6 +92,7 @@ func TestRun_OfOtherCommands(t *testing.T) {
 		{"echo '<coverage/>' >coverage.xml", "0 ran. ", true},
 		{"exit 3", "0 ran, ?. ", true},
 		{"echo Lost connection: unexpected EOF; false", "0 ran, -. ", true},
+		{"echo Connection broken: 0 bytes read, 10 more expected; false", "0 ran, -. ", true},
 		{"echo 20 writes lost after reconnecting; false", "0 ran, ?-. ", true},
 		{"echo AssertionError: lost; false", "0 ran, !. ", true},
 		{"mkdir -p a/b; cp old.xml a/b", "2 ran, A.a!, A.b-. ", true},
@@ -125,10 +126,13 @@ func TestDown(t *testing.T) { t.Run("part", func(t *testing.T) { t.Fatal("connec
 func TestLost(t *testing.T) { t.Log("timeout; trying again"); t.Error("20 writes are lost") }
 func TestBoth(t *testing.T) { t.Error("20 writes are lost"); t.Log("closing the connection") }
 func TestSkip(t *testing.T) { t.Skip() }
+`, "z/z_test.go": `package z
+import "testing"
+func TestBoth(t *testing.T) { t.Log("fine") }
 `})
 	for args, want := range map[string]string{
 		"":             "4 ran, TestDown/part-, TestLost?, TestBoth?-. ",
-		"-v | cat":     "5 ran, TestDown/part-, TestLost?, TestBoth?-. ",
+		"-v | cat":     "6 ran, TestDown/part-, TestLost?, TestBoth?-. ",
 		"-v -run Skip": "0 ran. no tests ran",
 		"-run Typo":    "0 ran. no tests ran",
 	} {
