@@ -56,9 +56,9 @@ func parseOptions(args []string, complaints io.Writer) (o options, err error) {
 type row struct {
 	ContainerS result.Sample `json:"container_s"`
 	BusyBoxS   result.Sample `json:"busybox_s"`
-	CloudS     result.Sample `json:"cloud_s"`
+	CloudS     result.Sample `json:"cloud_s,omitempty"`
 	ToBusyBox  result.Sample `json:"ratio_to_busybox"`
-	ToCloud    result.Sample `json:"ratio_to_cloud"`
+	ToCloud    result.Sample `json:"ratio_to_cloud,omitempty"`
 	CachedMiB  result.Sample `json:"cached_mib"`
 	Referred   result.Sample `json:"referred_percent"`
 }

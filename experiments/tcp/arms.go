@@ -124,7 +124,13 @@ guests:
 	return booted{
 		console: func() ([]byte, error) { return consoleInLab(lab, guests.Name(1)) },
 		end: func() error {
-			return lab.Command(ctx, io.Discard, nil, "down", clusterName, "--delete-checkpoints", "--yes")
+			err := lab.Command(ctx, io.Discard, nil, "down", clusterName, "--delete-checkpoints", "--yes")
+			if f, ran := errors.AsType[*labrun.Failed](err); !ran || f.Status != 2 {
+				return err
+			}
+			// The binary of -other may lack that command.
+			return errors.Join(lab.Command(ctx, io.Discard, nil, "cluster", "stop", clusterName),
+				lab.Command(ctx, io.Discard, nil, "cluster", "delete", clusterName))
 		},
 	}, nil
 }

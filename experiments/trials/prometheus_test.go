@@ -130,9 +130,10 @@ func (p *prometheus) checkDashboard() {
 			queries = append(queries, target.Expr)
 		}
 	}
+	withQuota := []string{"fermata_repository_free_files", "fermata_repository_capacity_files"} // the lab has none
 	// An alternative in a query could hide a misspelt name.
 	for _, name := range captures(`\b(fermata_\w+)`, text+p.contents(monitoringDir, "alerts.yml")) {
-		if !slices.Contains(queries, name) {
+		if !slices.Contains(queries, name) && !slices.Contains(withQuota, name) {
 			queries = append(queries, name)
 		}
 	}

@@ -111,7 +111,7 @@ func TestLong_WrongContainers(t *testing.T) {
 	}
 }
 
-// TestLong_WalkCampaigns favours the steps that are rare because they are slow. It takes about 3 minutes.
+// TestLong_WalkCampaigns favours the steps that are rare because they are slow. It takes about 5 minutes.
 func TestLong_WalkCampaigns(t *testing.T) {
 	needInstallation(t)
 	args := strings.Fields("-seed 31 -seeds 3 -steps 25 -parallel 3 -keep-going -slow 2 " +
