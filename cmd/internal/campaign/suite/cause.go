@@ -10,7 +10,7 @@ const (
 	Unclear   Cause = iota
 	Assertion       // the test has got a wrong answer
 	Outage          // it could not reach a service, or that was not ready
-	Mixed           // it tells of an outage, but also of what may be a wrong answer
+	Mixed           // the test reports an outage, and possibly a wrong answer
 )
 
 // outage has the words of sockets and HTTP, and those of the clients of Redis, PostgreSQL, MySQL, MongoDB and Kafka.

@@ -39,10 +39,9 @@ func (c Command) Role() Role {
 	return ""
 }
 
-var nearRole = regexp.MustCompile(`(?i)^(first|(parallel|serial|singleton).?driver|anytime|eventually|finally)(\b|_)`)
-
 // Misnamed reports whether a file is no test command only because of a slip, as in "eventually-check".
 func (c Command) Misnamed() bool {
+	nearRole := regexp.MustCompile(`(?i)^(first|(parallel|serial|singleton).?driver|anytime|eventually|finally)(\b|_)`)
 	return c.Role() == "" && nearRole.MatchString(path.Base(string(c))) && !strings.HasPrefix(string(c), "helper_")
 }
 
