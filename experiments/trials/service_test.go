@@ -253,7 +253,10 @@ func TestLong_Container_ServiceMeetsTrouble(t *testing.T) {
 			roots, err := filepath.Glob(r.Dir + "/containers/0/" + strings.Repeat("?", 64) + "/root")
 			r.check(err)
 			for _, root := range roots {
-				r.check(os.RemoveAll(filepath.Dir(root)))
+				// At first the image stays, so that the error has to be about the bound files.
+				if info, err := os.Stat(root); from != file || err == nil && info.Size() >= int64(len(large)) {
+					r.check(os.RemoveAll(filepath.Dir(root)))
+				}
 			}
 			err = r.Command(r.Context(), r.Output(), nil, "restart", r.cluster)
 			if !strings.Contains(fmt.Sprint(err), "refill") {
