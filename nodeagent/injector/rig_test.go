@@ -186,7 +186,9 @@ func (r *rig) addGuest(name string, kernel []byte) *api.GuestSpec {
 // program returns vmmtest.Program, with the first place of each text of a pair replaced by the second.
 func (r *rig) program(pairs ...[2]string) []byte {
 	program := string(vmmtest.Program())
-	for _, pair := range pairs {
+	// It clears so many words at its start that the card's queues are among them. With those of an earlier boot, it
+	// would answer up to 65,535 frames that it has never received.
+	for _, pair := range append(pairs, [2]string{"\xb9\x00\x08\x00\x00", "\xb9\x00\x20\x04\x00"}) {
 		if !strings.Contains(program, pair[0]) {
 			r.t.Fatalf("the program lacks the instructions %x", pair[0])
 		}
@@ -197,10 +199,7 @@ func (r *rig) program(pairs ...[2]string) []byte {
 
 // bootPair boots the guest "busy", which counts and answers frames, and the guest "idle", which halts.
 func (r *rig) bootPair() {
-	r.addGuest("busy", r.program(
-		[2]string{"\x88\xb5", "\x88\xb6"}, // frameType
-		// It clears so many words at its start that the card's queues of an earlier boot are among them.
-		[2]string{"\xb9\x00\x08\x00\x00", "\xb9\x00\x20\x04\x00"}))
+	r.addGuest("busy", r.program([2]string{"\x88\xb5", "\x88\xb6"}))                 // frameType
 	r.addGuest("idle", r.program([2]string{"\xfa\xfc\xbc\x00", "\xfa\xf4\xeb\xfd"})) // cli; hlt; jmp to hlt
 	r.create(&api.CreateGuestsRequest{})
 	r.counts()
