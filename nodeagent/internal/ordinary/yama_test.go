@@ -103,8 +103,9 @@ func sockets(pid int) (names []string) {
 	return names
 }
 
-// runInMachine runs the calling test as the only program of a machine that has this one's QEMU.
-func runInMachine(t *testing.T) {
+// runInMachine runs the calling test as the only program of a machine that has this one's QEMU, and some modules
+// of the kernel.
+func runInMachine(t *testing.T, modules ...string) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.GuestImage)
 	self, selfErr := os.Executable()
 	qemu, qemuErr := exec.LookPath("qemu-system-x86_64")
@@ -125,12 +126,20 @@ func runInMachine(t *testing.T) {
 	for _, library := range regexp.MustCompile(`(/\S+) \(0x`).FindAllSubmatch(libraries, -1) {
 		files = append(files, string(library[1]))
 	}
+	var load string
+	for _, module := range modules {
+		found, _ := filepath.Glob(filepath.Join(mustrun.GuestDir(t), "modules/*/kernel", module))
+		if len(found) != 1 {
+			t.Fatalf("the guests' kernel has %d modules %s", len(found), module)
+		}
+		files, load = append(files, found[0]), load+fmt.Sprintf("%s insmod %q && ", busybox, found[0])
+	}
 	script := fmt.Sprintf(`#!%[1]s sh
 %[1]s mount -t proc -o hidepid=2 proc /proc && %[1]s mount -t devtmpfs dev /dev && %[1]s mkdir /dev/shm &&
 %[1]s mount -t tmpfs shm /dev/shm && %[1]s mkdir /sys && %[1]s mount -t sysfs sys /sys && %[1]s ifconfig lo up &&
-PATH=%[2]s %[3]s=1 %[4]s -test.v -test.run '^%[5]s$'
+%[6]sPATH=%[2]s %[3]s=1 %[4]s -test.v -test.run '^%[5]s$'
 echo "status $?"; %[1]s poweroff -f
-`, busybox, filepath.Dir(qemu), inside, self, t.Name())
+`, busybox, filepath.Dir(qemu), inside, self, t.Name(), load)
 	entries := []cpio.Entry{
 		{Name: "init", Mode: 0o755, Data: []byte(script)}, {Name: "proc", Mode: fs.ModeDir | 0o555},
 		{Name: "tmp", Mode: fs.ModeDir | 0o777}, {Name: "bin", Mode: fs.ModeDir | 0o755},
@@ -173,8 +182,13 @@ func withFile(t *testing.T, entries []cpio.Entry, path string) []cpio.Entry {
 }
 
 // TestLong_KVMOfAUser runs a guest under KVM for a user who may open the device only through a further group, or
-// through an access control list. It takes about 1 minute.
+// through an access control list. Without the device, it runs itself in a virtual machine whose emulated processor
+// supports KVM. It takes about 3 minutes.
 func TestLong_KVMOfAUser(t *testing.T) {
+	if _, err := os.Stat("/dev/kvm"); err != nil && os.Getenv(inside) == "" {
+		runInMachine(t, "virt/lib/irqbypass.ko", "arch/x86/kvm/kvm.ko", "arch/x86/kvm/kvm-amd.ko")
+		return
+	}
 	mustrun.Need(t, mustrun.KVM)
 	for _, way := range []string{"group", "acl"} {
 		t.Run(way, func(t *testing.T) {
