@@ -44,7 +44,7 @@ var (
 
 func (f finding) of(test string) Failure {
 	line, _, _ := strings.Cut(strings.TrimSpace(cmp.Or(f.Message, f.Text, f.Type, "it has failed")), "\n")
-	failure := Failure{Test: test, Reason: line, Detail: f.Text, Cause: causeOf(f.Type + " " + line)}
+	failure := Failure{Test: test, Reason: line, Detail: f.Text, Cause: causeOf(f.Type + "\n" + line)}
 	switch {
 	case line == "Failed": // Go's reporters say no more
 		return goFailure(test, f.Text)

@@ -92,7 +92,7 @@ func TestRun_OfOtherCommands(t *testing.T) {
 		{"echo '<coverage/>' >coverage.xml", "0 ran. ", true},
 		{"exit 3", "0 ran, ?. ", true},
 		{"echo Lost connection: unexpected EOF; false", "0 ran, -. ", true},
-		{"echo Connection broken: 0 bytes read, 10 more expected; false", "0 ran, -. ", true},
+		{"echo http.client.IncompleteRead: 0 bytes read, 10 more expected; false", "0 ran, -. ", true},
 		{"echo 20 writes lost after reconnecting; false", "0 ran, ?-. ", true},
 		{"echo AssertionError: lost; false", "0 ran, !. ", true},
 		{"mkdir -p a/b; cp old.xml a/b", "2 ran, A.a!, A.b-. ", true},
@@ -124,7 +124,7 @@ import "testing"
 func TestGood(t *testing.T) { t.Log("fine") }
 func TestDown(t *testing.T) { t.Run("part", func(t *testing.T) { t.Fatal("connection refused") }) }
 func TestLost(t *testing.T) { t.Log("timeout; trying again"); t.Error("20 writes are lost") }
-func TestBoth(t *testing.T) { t.Error("20 writes are lost"); t.Log("closing the connection") }
+func TestBoth(t *testing.T) { t.Error("20 writes are lost"); t.Log("close: broken pipe") }
 func TestSkip(t *testing.T) { t.Skip() }
 `, "z/z_test.go": `package z
 import "testing"

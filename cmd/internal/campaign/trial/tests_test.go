@@ -34,9 +34,10 @@ func TestOnce(t *testing.T) {
 	}
 }`), 0o600))
 	saying := func(text string) string { return "checks: [{tests: SAY=" + text + " go test -vet=off m_test.go}]" }
-	w.wantOfServices(pass, "", saying("timeout"))
+	w.wantOfServices(pass, "", saying("EOF"))
+	w.wantOfServices(open, "reconnect", saying("4-after-reconnect"))
 	w.wantOfServices(fail, "lost", saying("lost"))
-	w.wantOfServices(open, "lost; later", saying("lost+timeout"))
+	w.wantOfServices(open, "lost; later", saying("lost+EOF"))
 	w.wantOfServices(open, "no tests ran", saying(""))
 }
 
