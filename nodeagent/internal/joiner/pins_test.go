@@ -1,6 +1,7 @@
 package joiner
 
 import (
+	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,6 +13,10 @@ import (
 )
 
 func TestMayPin_TrustsOnlyCopiesFromKnownFileSystems(t *testing.T) {
+	// The holder would inherit any file that the shell of the tests has left open.
+	if err := unix.CloseRange(3, math.MaxUint32, unix.CLOSE_RANGE_CLOEXEC); err != nil {
+		t.Fatal(err)
+	}
 	for name, c := range map[string]struct {
 		path  string
 		flags int
