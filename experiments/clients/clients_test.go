@@ -133,8 +133,9 @@ func (u *user) pytest(files ...string) {
 	}
 }
 
-// TestPython follows the page. The client's own tests join its run of pytest, so that guests boot only once.
-func TestPython(t *testing.T) {
+// TestLong_Python follows the page. The client's own tests join its run of pytest, so that guests boot only once. It
+// takes about 1 minute.
+func TestLong_Python(t *testing.T) {
 	u := newUser(t)
 	version := strings.TrimSpace(u.run(`python -c 'import importlib.metadata as m; print(m.version("fermata-client"))'`))
 	if said := u.run("fermata version"); !strings.Contains(said, version) {

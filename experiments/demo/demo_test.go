@@ -10,10 +10,10 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-// TestDemo runs the whole demo. Its control takes as long again, and is left to "make demo-control":
-// TestCut_OneNodeIsLate in package trials shows that the canary misses omitted frames, and TestVerdict
-// that the demo then fails.
-func TestDemo(t *testing.T) {
+// TestLong_Demo runs the whole demo. Its control takes as long again, and is left to "make demo-control":
+// TestLong_Cut_OneNodeIsLate in package trials shows that the canary misses omitted frames, and TestVerdict that the demo
+// then fails. It takes about 2 minutes.
+func TestLong_Demo(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage)
 	image := mustrun.GuestDir(t)
 	fermata := filepath.Join(t.TempDir(), "fermata")

@@ -25,8 +25,9 @@ func wantEqual(t *testing.T, args ...string) {
 	}
 }
 
-// TestScripts runs four at once, because each job spends some of its time in the queue.
-func TestScripts(t *testing.T) { wantEqual(t, "-scripts", quick, "-at-once=4") }
+// TestLong_QuickScripts runs four at once, because each job spends some of its time in the queue. It takes about 4
+// minutes.
+func TestLong_QuickScripts(t *testing.T) { wantEqual(t, "-scripts", quick, "-at-once=4") }
 
 // TestLong_ShellScripts takes about 9 minutes.
 func TestLong_ShellScripts(t *testing.T) { wantEqual(t, "-scripts", shell, "-requeues=2") }

@@ -42,7 +42,7 @@ const (
 	patience    = 20 * time.Second // limit for a cut; storing takes much less here
 )
 
-var cuts = flag.Int("cuts", 8, "how many cuts TestOracle takes of each guest; at least 8, and 100 for the full proof")
+var cuts = flag.Int("cuts", 8, "how many cuts the test takes of each guest; at least 8, and 100 for the full proof")
 
 // subject is a guest that checks its own memory.
 type subject struct {
@@ -333,11 +333,11 @@ func differ(t testing.TB, got, want []byte) {
 	}
 }
 
-// TestOracle captures a guest at random times while it rewrites its memory as fast as it can. Each
-// image is stored, read back, and compared with the memory that the guest had during its pause. The
-// device state must not change during the capture. Some images are restored in a new machine, where
-// the guest must find no page with old or new content.
-func TestOracle(t *testing.T) {
+// TestLong_Oracle captures a guest at random times while it rewrites its memory as fast as it can. Each image is
+// stored, read back, and compared with the memory that the guest had during its pause. The device state must not
+// change during the capture. Some images are restored in a new machine, where the guest must find no page with old or
+// new content. It takes about 2 minutes.
+func TestLong_Oracle(t *testing.T) {
 	t.Run("1 vCPU", func(t *testing.T) {
 		g := bootLinux(t, qemu.Config{MemoryBytes: 160 * mib, VCPUs: 1}, guests.Writer{MiB: 48})
 		oracle(t, g, *cuts, capture.NewBudget(256*mib))
@@ -426,7 +426,7 @@ func flood(t testing.TB, keep *os.File, mac string) (end func()) {
 	})
 }
 
-// oracle captures the guest g in the given number of rounds, as TestOracle describes.
+// oracle captures the guest g in the given number of rounds, as TestLong_Oracle describes.
 func oracle(t *testing.T, g *subject, rounds int, budget *capture.Budget) {
 	tr := g.track(budget)
 	s := &store{t: t}

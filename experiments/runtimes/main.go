@@ -23,7 +23,7 @@ import (
 
 const name = "runtimes"
 
-// quick is what "make test" runs. Each image runs as an entry point and by exec, and in these further ways.
+// quick is what CI always runs. Each image runs as an entry point and by exec, and in these further ways.
 var quick = map[string][]way{
 	"scratch": nil, "user-unknown": nil, "home-dangling": nil, "workdir-missing": nil, "entry-empty": nil,
 	"sif-bare-environment": nil, "sif-bare-app": nil,

@@ -32,7 +32,8 @@ func passes(t *testing.T, args ...string) {
 	}
 }
 
-func TestTenImages(t *testing.T) { passes(t, "-quick") }
+// TestLong_TenImages takes about 2 minutes.
+func TestLong_TenImages(t *testing.T) { passes(t, "-quick") }
 
 // TestLong_UsersAsInRuntimes takes about 6 minutes.
 func TestLong_UsersAsInRuntimes(t *testing.T) { passes(t, "-images", ofUsers) }
@@ -81,7 +82,7 @@ func TestImages_AreAskedAndTested(t *testing.T) {
 			}
 		}
 		if _, isQuick := quick[i.name]; isQuick && i.isSIF() && i.config != nil {
-			t.Errorf("%s needs Apptainer, which make test lacks", i.name)
+			t.Errorf("%s needs Apptainer, which Debian lacks", i.name)
 		}
 	}
 	if want := []string{"home-dangling, " + apptainerUser}; !slices.Equal(refused, want) { // it cannot convert that

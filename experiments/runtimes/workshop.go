@@ -86,7 +86,7 @@ func (w workshop) layers(ctx context.Context, i image) ([]string, error) {
 	return append(all, own), err
 }
 
-// assemble makes a SIF without Apptainer, which "make test" does not install.
+// assemble makes a SIF without Apptainer, which Debian lacks.
 func (w workshop) assemble(ctx context.Context, i image, layers []string) error {
 	tree := w.layout(i) + ".tree"
 	for _, layer := range layers {

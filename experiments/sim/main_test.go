@@ -7,8 +7,8 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-// TestRun_FindsEveryBug shows that the invariants are really checked.
-func TestRun_FindsEveryBug(t *testing.T) {
+// TestLong_Simulation_FindsEveryBug shows that the invariants are really checked. It takes about 1 minute.
+func TestLong_Simulation_FindsEveryBug(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU) // only for its version in the result
 	for _, r := range resulttest.Quick[row](t, run).Rows {
 		if r.Seeds == 0 {

@@ -29,7 +29,8 @@ func TestLong_JobBinds(t *testing.T) { wantNoFindings(t, "-scenarios=binds") }
 // TestLong_JobFromCloudImage takes about 6 minutes.
 func TestLong_JobFromCloudImage(t *testing.T) { wantNoFindings(t, "-scenarios=cloud image") }
 
-func TestRun_Rootless(t *testing.T) {
+// TestLong_RootlessQuickJobs takes about 1 minute.
+func TestLong_RootlessQuickJobs(t *testing.T) {
 	wantNoFindings(t, "-rootless", "-scenarios=key,unshared,too small")
 }
 

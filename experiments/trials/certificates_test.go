@@ -97,7 +97,8 @@ func (a authority) followEvents() (end func()) {
 	return nil
 }
 
-func TestCertificates_OfViewersAndRevokedOnes(t *testing.T) {
+// TestLong_Certificates_OfViewersAndRevokedOnes takes about 1 minute.
+func TestLong_Certificates_OfViewersAndRevokedOnes(t *testing.T) {
 	mustrun.Need(t, mustrun.Etcd, mustrun.Prometheus)
 	r := newWaitingRig(t, 1, "--metrics", "--coordinators", "2")
 	r.start()

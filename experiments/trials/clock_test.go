@@ -10,10 +10,10 @@ import (
 	"fermata/protocol/fault"
 )
 
-// TestClock_StepsOnRequest rolls a cluster back some seconds after its checkpoint. The
-// guests' monotonic clocks must continue from the checkpoint. Their real-time clocks must
-// do so, too, except with --step-clock, which sets them to the present.
-func TestClock_StepsOnRequest(t *testing.T) {
+// TestLong_Clock_StepsOnRequest rolls a cluster back some seconds after its checkpoint. The guests' monotonic clocks
+// must continue from the checkpoint. Their real-time clocks must do so, too, except with --step-clock, which sets
+// them to the present. It takes about 1 minute.
+func TestLong_Clock_StepsOnRequest(t *testing.T) {
 	const elapsed = 4 * time.Second // from the checkpoint to the first rollback
 	r := newRig(t, 2)
 	r.imageFiles = guests.ImageFiles

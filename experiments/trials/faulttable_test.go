@@ -68,7 +68,7 @@ var faultTable = []faultRow{
 }
 
 func TestFaultTable_HasEveryKind(t *testing.T) {
-	has := map[string]bool{injection.KillProcess: true} // it needs a container; see TestContainer_IsAService
+	has := map[string]bool{injection.KillProcess: true} // it needs a container; see TestLong_Container_IsAService
 	for _, row := range faultTable {
 		f, err := parseFault(row.fault)
 		if err != nil {

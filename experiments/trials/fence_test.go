@@ -245,9 +245,9 @@ func (r *rig) try(o *onlooker, p partition) (surplus int, ended bool) {
 	return n - len(restarts), state == 0 || state == 'Z'
 }
 
-// TestFence_NeverTwoIncarnations cuts off the node of a guest that keeps sending through an uplink and through
-// a card on a bridge. The cluster restarts on the other node, and the partition ends.
-func TestFence_NeverTwoIncarnations(t *testing.T) {
+// TestLong_Fence_NeverTwoIncarnations cuts off the node of a guest that keeps sending through an uplink and through a
+// card on a bridge. The cluster restarts on the other node, and the partition ends. It takes about 1 minute.
+func TestLong_Fence_NeverTwoIncarnations(t *testing.T) {
 	r := newRig(t, 2, "--bridge", "office", "--lease", fenceLease.String())
 	r.start()
 	o := r.observe()

@@ -34,10 +34,10 @@ func (r *rig) sentBy(guest string) uint64 {
 	return labrun.LastCanary(console).Sent
 }
 
-// TestOutside_SeesNothingUndone rolls back guests that send numbered datagrams to a receiver
-// outside the cluster, so that they send some of them twice. With hold-until-durable, the
-// receiver must get each datagram exactly once. With allow, it gets some of them twice.
-func TestOutside_SeesNothingUndone(t *testing.T) {
+// TestLong_Outside_SeesNothingUndone rolls back guests that send numbered datagrams to a receiver outside the
+// cluster, so that they send some of them twice. With hold-until-durable, the receiver must get each datagram exactly
+// once. With allow, it gets some of them twice. It takes about 1 minute.
+func TestLong_Outside_SeesNothingUndone(t *testing.T) {
 	for _, policy := range []string{"hold-until-durable", "allow"} {
 		t.Run(policy, func(t *testing.T) {
 			mustrun.Need(t, mustrun.UFFD)

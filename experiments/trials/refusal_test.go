@@ -16,9 +16,9 @@ import (
 	"fermata/protocol/fault"
 )
 
-// TestOperator_IsToldWhatIsWrong makes the mistakes of an operator, one after the other. Each
-// must be refused with a message that names it, and the cluster must keep running.
-func TestOperator_IsToldWhatIsWrong(t *testing.T) {
+// TestLong_Operator_IsToldWhatIsWrong makes the mistakes of an operator, one after the other. Each must be refused
+// with a message that names it, and the cluster must keep running. It takes about 1 minute.
+func TestLong_Operator_IsToldWhatIsWrong(t *testing.T) {
 	r := newWaitingRig(t, 2)
 	r.start()
 
@@ -130,9 +130,9 @@ func TestOperator_IsToldWhatIsWrong(t *testing.T) {
 	r.ticking(stepBudget)
 }
 
-// TestOperator_RestartThatDoesNotFit restarts a cluster in a new lab whose nodes have too little
-// memory for it, and then in one whose nodes have enough.
-func TestOperator_RestartThatDoesNotFit(t *testing.T) {
+// TestLong_Operator_RestartThatDoesNotFit restarts a cluster in a new lab whose nodes have too little memory for it,
+// and then in one whose nodes have enough. It takes about 1 minute.
+func TestLong_Operator_RestartThatDoesNotFit(t *testing.T) {
 	r := newRig(t, 2)
 	r.start()
 	r.bring()
@@ -166,9 +166,9 @@ func TestOperator_RestartThatDoesNotFit(t *testing.T) {
 	r.ticking(stepBudget)
 }
 
-// TestOperator_DamagedRepository changes one byte of a pack, and then the format version of the
-// repository.
-func TestOperator_DamagedRepository(t *testing.T) {
+// TestLong_Operator_DamagedRepository changes one byte of a pack, and then the format version of the repository. It
+// takes about 1 minute.
+func TestLong_Operator_DamagedRepository(t *testing.T) {
 	r := newRig(t, 1)
 	r.start()
 	r.bring()
@@ -252,8 +252,9 @@ func flip(t *testing.T, path string) {
 	}
 }
 
-// TestOperator_DiskFull takes a checkpoint while the repository's filesystem is almost full.
-func TestOperator_DiskFull(t *testing.T) {
+// TestLong_Operator_DiskFull takes a checkpoint while the repository's filesystem is almost full. It takes about 1
+// minute.
+func TestLong_Operator_DiskFull(t *testing.T) {
 	r := newRig(t, 2)
 	repo := filepath.Join(r.Dir, "small")
 	mounttest.Mount(t, "tmpfs", repo, "size=1g")

@@ -74,7 +74,8 @@ func (r *rig) killProgram(guest, lasts string, hits int) {
 	}
 }
 
-func TestContainer_IsAService(t *testing.T) {
+// TestLong_Container_IsAService takes about 1 minute.
+func TestLong_Container_IsAService(t *testing.T) {
 	r := newContainerRig(t, 1)
 	r.writeServiceImage()
 	conf := r.tree(map[string]string{"a": "bound", "sub/b": ""})

@@ -10,8 +10,9 @@ import (
 	"fermata/protocol/api"
 )
 
-// TestTier_BetweenStableCheckpoints tries what a node does between two stable checkpoints, with one guest.
-func TestTier_BetweenStableCheckpoints(t *testing.T) {
+// TestLong_Tier_BetweenStableCheckpoints tries what a node does between two stable checkpoints, with one guest. It
+// takes about 1 minute.
+func TestLong_Tier_BetweenStableCheckpoints(t *testing.T) {
 	r := newTierRig(t, 2, 512, "--no-pacing")
 	r.bringWithDisk()
 	r.part("trickle", (*rig).trickle)

@@ -191,7 +191,8 @@ func (w workstation) wantLog(want string) {
 	}
 }
 
-func TestWorkstation_TheSameCommandContinues(t *testing.T) {
+// TestLong_Workstation_TheSameCommandContinues takes about 1 minute.
+func TestLong_Workstation_TheSameCommandContinues(t *testing.T) {
 	w := newWorkstation(t, 61741)
 	w.begin().ends(fault.Denied.ExitCode(), `cannot use KVM.*--accel tcg`)
 	first := w.begin(emulated...).prints("begun\n")

@@ -78,7 +78,7 @@ func longTest(name, minutes, body string) string {
 
 func TestTest_FailsForEachPassAndGoesOn(t *testing.T) {
 	passes := header + "func TestA(*testing.T) {}\n" + longTest("A", "1", "t.Fail()")
-	for _, dir := range []string{"a", beside[0], alone[0]} {
+	for _, dir := range []string{"a", beside[0]} {
 		enterModule(t, map[string]string{
 			dir + "/p_test.go": header + `func TestA(t *testing.T) { t.Error("the reason") }`,
 			"z/p_test.go":      passes,
@@ -96,7 +96,7 @@ func TestSchedule_RunsEachPackageInFullOnce(t *testing.T) {
 	dirs := own.dirs()
 	s := own.scheduleOf(dirs)
 	var full []string
-	for _, p := range append(s.inTurn, s.beside, s.alone) {
+	for _, p := range append(s.inTurn, s.beside) {
 		if !slices.Contains(p.flags, "-short") {
 			full = append(full, p.dirs...)
 		}
@@ -104,7 +104,7 @@ func TestSchedule_RunsEachPackageInFullOnce(t *testing.T) {
 	if slices.Sort(full); !slices.Equal(full, dirs) {
 		t.Errorf("the passes have %v, want %v", full, dirs)
 	}
-	patterns := slices.Concat(concurrent, serial, twice, sampled, beside, alone, order, guestBuilders)
+	patterns := slices.Concat(concurrent, serial, twice, sampled, beside, order, guestBuilders)
 	for _, group := range later {
 		patterns = append(patterns, group.patterns...)
 	}

@@ -35,16 +35,13 @@ const sequential = "FlippedByte|BytesAnObject|DiesWithoutHarm|JobsShareTheSeries
 
 // sampled has packages whose tests mostly do one thing at a time. All their tests run without the race
 // detector, and those in sample a second time under it.
-var sampled = []string{"vmm/qemu", "cmd/fermata", "imageio/repository"}
+var sampled = []string{"vmm/qemu", "imageio/repository"}
 
 // sample has the beginnings of the names of tests in which several goroutines work together.
 var sample = []string{
 	// vmm/qemu
 	"Contract_TCG$", "DiskContract", "Machine_Detach", "Machine_Dials", "Launch_Cancel", "Cues_Pause",
 	"SnapshotDisk_OurRead", "SnapshotDisk_Close", "SnapshotDisk_Copy", "LeaveServer", "Machine_Hung",
-	// cmd/fermata
-	"Interrupt_", "Progress_", "Copy_Takes", "Copy_LeavesNoPart", "Exec_", "Login_", "Wait_", "SSH_", "Console_Attach",
-	"Forward_", "JobRun_", "Daemons_Notify", "Check_Passes", "Disk_EveryKind",
 	// imageio/repository
 	"Base_Metamorphic", "Opened_", "Outcome_", "Writer_", "Nodes_Write", "Nodes_Two", "Direct_", "Read_", "Faulty_Hang",
 	"Put_Changing", "Put_Source", "Refer_",
@@ -53,12 +50,9 @@ var sample = []string{
 // beside runs from the start, one package after the other. The first is the slowest, and often waits. The others use
 // the processors while the last packages under the race detector wait.
 var beside = []string{
-	"experiments/trials", "cmd/internal/jobscript", "cmd/internal/container", "cmd/internal/results", "experiments/sim",
+	"experiments/trials", "cmd/internal/jobscript", "cmd/internal/container", "cmd/internal/results", "cmd/fermata",
+	"cmd/internal/campaign/...",
 }
-
-// alone has guests that send at a fixed rate. On a slow machine, they have no time for anything else unless they get
-// all processors. The job scripts keep all processors busy by themselves, and would starve other guests.
-var alone = []string{"experiments/demo", "experiments/jobscripts"}
 
 // order is that of all other packages. Those with guests come when beside is nearly over, and the slowest of them
 // first, so that none runs alone at the end.
@@ -90,7 +84,6 @@ func without(dirs, unwanted []string) []string {
 type schedule struct {
 	inTurn []pass
 	beside pass // at the same time as inTurn
-	alone  pass // afterwards
 }
 
 func (t tree) scheduleOf(dirs []string) schedule {
@@ -98,7 +91,6 @@ func (t tree) scheduleOf(dirs []string) schedule {
 	again, once := matching(whole, twice)
 	raced := slices.DeleteFunc(without(once, t.racedLater()), func(dir string) bool { return !t.needsDetector(dir) })
 	early, rest := matching(without(dirs, raced), beside)
-	late, rest := matching(rest, alone)
 	plain, _ := matching(rest, order)
 	const notLong = "-skip=^" + longPrefix
 	return schedule{
@@ -109,7 +101,6 @@ func (t tree) scheduleOf(dirs []string) schedule {
 			{dirs: plain, flags: []string{notLong}},
 		},
 		beside: pass{dirs: early, flags: []string{notLong, "-p=1"}},
-		alone:  pass{dirs: late, flags: []string{notLong, "-p=1"}},
 	}
 }
 
@@ -126,7 +117,6 @@ func (t tree) testPackages(dirs []string, out io.Writer) error {
 		err = errors.Join(err, p.run(r.read))
 	}
 	err = errors.Join(err, <-ended)
-	err = errors.Join(err, s.alone.run(r.read))
 	if err != nil && len(r.failed) > 0 {
 		err = fmt.Errorf("failed: %s", strings.Join(r.failed, " "))
 	}

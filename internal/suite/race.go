@@ -15,6 +15,7 @@ var later = []struct {
 }{
 	{"race_campaigns", []string{"cmd/internal/campaign/..."}, 3 * time.Minute},
 	{"race_commands", []string{"cmd/fermata", "cmd/internal/jobscript"}, 5 * time.Minute},
+	{"race_images", []string{"cmd/internal/container", "cmd/internal/container/rootfs"}, 3 * time.Minute},
 	{"race_results", []string{"cmd/internal/results", "cmd/internal/share"}, 3 * time.Minute},
 	{"race_experiments", []string{"experiments/...", "internal/suite"}, 4 * time.Minute},
 }

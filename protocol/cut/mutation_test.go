@@ -23,13 +23,13 @@ import (
 // test builds.
 const mutantVariable = "FERMATA_CUT_MUTANT"
 
-// TestMutation_EveryUserNoticesEachBrokenLine breaks each comparison and each verdict of
+// TestLong_Mutation_EveryUserNoticesEachBrokenLine breaks each comparison and each verdict of
 // cut.go in turn. Each time, the explorer, the simulation and the tests of the switch must
 // fail. This proves that all three use the rules, and that every line of them matters.
 //
 // The product does not contain the broken lines. The tests are built with a changed copy of
-// cut.go, in which an environment variable selects the line to break.
-func TestMutation_EveryUserNoticesEachBrokenLine(t *testing.T) {
+// cut.go, in which an environment variable selects the line to break. It takes about 1 minute.
+func TestLong_Mutation_EveryUserNoticesEachBrokenLine(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds the tests of three packages")
 	}

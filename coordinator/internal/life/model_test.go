@@ -137,7 +137,8 @@ func checkModel(t *testing.T, all map[setting]bounds) {
 
 var allStates = []State{Stopped, Starting, Running, Failed, Orphaned, Down, Stopping, Waiting, Broken, BetweenAttempts}
 
-func TestModel_FindsPlantedBugs(t *testing.T) {
+// TestLong_Model_FindsPlantedBugs takes about 1 minute.
+func TestLong_Model_FindsPlantedBugs(t *testing.T) {
 	for _, bug := range []struct {
 		name      string
 		setting   setting
