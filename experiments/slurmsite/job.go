@@ -144,7 +144,9 @@ func (j Job) Kill(ctx context.Context, tooLate func() bool) error {
 	var own []int
 	for _, node := range nodes {
 		for pid, line := range j.Processes(node, number) {
-			if strings.Contains(line, "fermata ") {
+			if strings.Contains(line, "/slurm_script") { // first, or it would go on to its next command
+				own = append([]int{pid}, own...)
+			} else if strings.Contains(line, "fermata ") {
 				own = append(own, pid)
 				_ = syscall.Kill(pid, syscall.SIGSTOP) // it may have ended
 			}
