@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -18,12 +20,36 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-// wantCause checks what a command's last words are taken for.
+// causeOf returns what the output of a failed command is taken for.
+func causeOf(t *testing.T, said string) suite.Cause {
+	dir := t.TempDir()
+	run := suite.Run{Dir: dir, JUnit: filepath.Join(dir, "absent.xml")}
+	return run.End(1, said).Failures[0].Cause
+}
+
 func wantCause(t *testing.T, want suite.Cause, said string) {
 	t.Helper()
-	run := suite.Run{Dir: t.TempDir(), JUnit: filepath.Join(t.TempDir(), "absent.xml")}
-	if got := run.End(1, said).Failures[0].Cause; got != want {
+	if got := causeOf(t, said); got != want {
 		t.Errorf("cause %s, want %s, of: %s", marks[got], marks[want], said)
+	}
+}
+
+// wantOutage checks that a client's error is an outage, but no longer with a finding in any place.
+func wantOutage(t *testing.T, said string) {
+	t.Helper()
+	wantCause(t, suite.Outage, said)
+	wantCause(t, suite.Mixed, "replicas diverged\n"+said)
+	if strings.HasPrefix(said, "Traceback") { // a test has no say in that
+		return
+	}
+	words := strings.Fields(said)
+	for i := range len(words) + 1 {
+		for _, finding := range []string{"vanished", "diverged:", "(丢失)"} {
+			spoilt := strings.Join(slices.Insert(slices.Clone(words), i, finding), " ")
+			if causeOf(t, spoilt) == suite.Outage {
+				t.Errorf("an outage: %s", spoilt)
+			}
+		}
 	}
 }
 
@@ -73,10 +99,10 @@ func TestCause_OfRealClients(t *testing.T) {
 				cmd := exec.CommandContext(t.Context(), "sh", "-c", client, "127.0.0.76", port)
 				cmd.Env = []string{"PATH=/usr/bin"} // without proxies
 				said, _ := cmd.CombinedOutput()
-				wantCause(t, suite.Outage, string(said))
+				wantOutage(t, string(said))
 			}
 			_, err := (&http.Client{Timeout: patience}).Get("http://127.0.0.76:" + port)
-			wantCause(t, suite.Outage, "read account 17: "+err.Error())
+			wantOutage(t, "read account 17: "+err.Error())
 
 			conn, err := grpc.NewClient("127.0.0.76:"+port, grpc.WithTransportCredentials(insecure.NewCredentials()))
 			if err != nil {
@@ -86,7 +112,7 @@ func TestCause_OfRealClients(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
 			_, err = grpc_health_v1.NewHealthClient(conn).Check(ctx, &grpc_health_v1.HealthCheckRequest{})
-			wantCause(t, suite.Outage, err.Error())
+			wantOutage(t, err.Error())
 		})
 	}
 }
@@ -111,6 +137,13 @@ func TestCause_OwnWordsAreNoOutage(t *testing.T) {
 		"TimeoutError: 3 orders are missing",
 		"tests.bank.BalanceAfterConnectionError: 4",
 		"sqlite3.OperationalError: no such table: orders",
+		"Error: replicas diverged: i/o timeout",
+		"checksum failed: unexpected EOF",
+		"write 17 vanished: connection refused",
+		"bank.LostWriteError: key 7: timed out",
+		"org.apache.bank.LostAfterTimeoutException: 7",
+		"VerifyChecksum(): unexpected EOF",
+		"get 4 != 5: i/o timeout",
 	} {
 		wantCause(t, suite.Mixed, said)
 	}

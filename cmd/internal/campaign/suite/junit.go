@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -36,23 +35,43 @@ type finding struct {
 }
 
 var (
-	assertionType = regexp.MustCompile(`Assertion|ComparisonFailure|MultipleFailures|Expectation(NotMet|Failed)`)
+	assertionType = pattern(`Assertion|ComparisonFailure|MultipleFailures|Expectation(NotMet|Failed)`)
 	// The forms are those of pytest, Node and Jest.
-	assertionText = regexp.MustCompile(`^(failed on teardown with ")?` +
+	assertionText = pattern(`^(failed on teardown with ")?` +
 		`(assert |Failed: |[\w.]*Assertion\w*\b|(Error: )?expect\()`)
 )
 
 func (f finding) of(test string) Failure {
-	line, _, _ := strings.Cut(strings.TrimSpace(cmp.Or(f.Message, f.Text, f.Type, "it has failed")), "\n")
-	failure := Failure{Test: test, Reason: line, Detail: f.Text, Cause: causeOf(f.Type + "\n" + line)}
+	message := cmp.Or(f.Message, stack().ReplaceAllString(f.Text, ""), f.Type, "it has failed")
+	line, _, _ := strings.Cut(strings.TrimSpace(message), "\n")
+	failure := Failure{Test: test, Reason: line, Detail: f.Text, Cause: causeOf(f.Type + "\n" + message)}
 	switch {
 	case line == "Failed": // Go's reporters say no more
 		return goFailure(test, f.Text)
 	case strings.Contains(line, "Failed: Timeout"): // of pytest-timeout
-	case assertionType.MatchString(f.Type) || assertionText.MatchString(line):
+	case assertionType().MatchString(f.Type) || assertionText().MatchString(line):
 		failure.Cause = Assertion
 	}
+	traces := strings.Split(f.Text, duringHandling)
+	for _, trace := range traces[:len(traces)-1] {
+		failure.after(exceptionOf(trace))
+	}
 	return failure
+}
+
+// pytestException matches the lines of a trace in which pytest shows an exception.
+var pytestException = pattern(`(\nE  .*)+`)
+
+// exceptionOf returns the exception with which a trace of Python ends.
+func exceptionOf(trace string) string {
+	found := pytestException().FindAllString("\n"+trace, -1)
+	if found == nil {
+		found = messagesIn(trace)
+	}
+	if found == nil {
+		return ""
+	}
+	return strings.ReplaceAll(found[len(found)-1], "\nE ", "\n")
 }
 
 // read adds the test cases of a file.

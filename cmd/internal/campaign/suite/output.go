@@ -2,25 +2,24 @@ package suite
 
 import (
 	"cmp"
-	"regexp"
 	"slices"
 	"strings"
 )
 
 // The patterns in this file read what test runners print. They matter only if there is no JUnit file.
 var (
-	colours = regexp.MustCompile("\x1b\\[[0-9;]*m")
+	colours = pattern("\x1b\\[[0-9;]*m")
 	// The forms are those of Python, Mocha and Node, of Node's TAP, of Jest, and of Rust.
-	assertionLine = regexp.MustCompile(`(?m)^(?:E )?[ \t]*(AssertionError\b.*|code: 'ERR_ASSERTION'|` +
+	assertionLine = pattern(`(?m)^(?:E )?[ \t]*(AssertionError\b.*|code: 'ERR_ASSERTION'|` +
 		`expect\(received\).*|assertion (?:` + "`.*`" + ` )?failed.*)`)
-	noPythonTests = regexp.MustCompile(`(?m)^(=+ )?no tests ran in |^Ran 0 tests in `)
-	goPackage     = regexp.MustCompile(`(?m)^(?:ok  |\?   |FAIL)\t\S+.*`)
-	goTest        = regexp.MustCompile(`^ *(?:=== (?:RUN|CONT|NAME)|--- (FAIL|PASS|SKIP):) +(\S+)`)
+	noPythonTests = pattern(`(?m)^(=+ )?no tests ran in |^Ran 0 tests in `)
+	goPackage     = pattern(`(?m)^(?:ok  |\?   |FAIL)\t\S+.*`)
+	goTest        = pattern(`^ *(?:=== (?:RUN|CONT|NAME)|--- (FAIL|PASS|SKIP):) +(\S+)`)
 )
 
 // problemIn says why the output is not that of any tests, or returns "".
 func problemIn(output string) string {
-	packages, idle := goPackage.FindAllString(output, -1), 0
+	packages, idle := goPackage().FindAllString(output, -1), 0
 	for _, line := range packages {
 		if strings.HasSuffix(line, "[build failed]") || strings.HasSuffix(line, "[setup failed]") {
 			return "the tests could not be built"
@@ -28,7 +27,7 @@ func problemIn(output string) string {
 			idle++
 		}
 	}
-	if idle > 0 && idle == len(packages) || noPythonTests.MatchString(output) {
+	if idle > 0 && idle == len(packages) || noPythonTests().MatchString(output) {
 		return noTests
 	}
 	return ""
@@ -37,7 +36,7 @@ func problemIn(output string) string {
 // readGo adds what "go test" has printed. That names the tests that pass only with -v.
 func (r *Report) readGo(output string) {
 	var skipped bool
-	for _, one := range goPackage.Split(output, -1) { // packages may have tests of the same name
+	for _, one := range goPackage().Split(output, -1) { // packages may have tests of the same name
 		skipped = r.readGoPackage(one) || skipped
 	}
 	if skipped && r.Ran == 0 {
@@ -49,7 +48,7 @@ func (r *Report) readGoPackage(output string) (skipped bool) {
 	var failed []string
 	logs, test := map[string][]string{}, ""
 	for line := range strings.Lines(output) {
-		if found := goTest.FindStringSubmatch(line); found != nil {
+		if found := goTest().FindStringSubmatch(line); found != nil {
 			switch test = found[2]; found[1] {
 			case "FAIL":
 				r.Ran, failed = r.Ran+1, append(failed, test)
@@ -73,21 +72,19 @@ func (r *Report) readGoPackage(output string) (skipped bool) {
 }
 
 var (
-	goMessage = regexp.MustCompile(`(?m)^ +\S+\.go:\d+:|^panic: `)
+	goMessage = pattern(`(?m)^ +\S+\.go:\d+:|^panic: `)
 	// goPlace finds the names of files and, in testify's messages, of tests. They may sound like an outage.
-	goPlace = regexp.MustCompile(`(?m)\S+\.go:\d+|^\s*(Test:|--- FAIL:) .*`)
+	goPlace = pattern(`(?m)\S+\.go:\d+|^\s*(Test:|--- FAIL:) .*`)
 )
 
 // goFailure reads the log of a Go test, which does not say which of its entries have made the test fail.
 func goFailure(test, log string) Failure {
 	f := Failure{Test: test, Reason: "it has failed", Detail: log}
-	for _, at := range slices.Backward(goMessage.FindAllStringIndex(log, -1)) {
-		entry := log[at[0]:]
-		cause := causeOf(goPlace.ReplaceAllString(entry, ""))
-		if len(log) == len(f.Detail) { // the last one
-			f.Reason, f.Cause = strings.Join(strings.Fields(entry), " "), cause
-		} else if f.Cause == Outage && cause != Outage {
-			f.Reason, f.Cause = strings.Join(strings.Fields(entry), " ")+"; later "+f.Reason, Mixed
+	for _, at := range slices.Backward(goMessage().FindAllStringIndex(log, -1)) {
+		if entry := log[at[0]:]; len(log) == len(f.Detail) { // the last one
+			f.Reason, f.Cause = inOneLine(entry), causeOf(goPlace().ReplaceAllString(entry, ""))
+		} else {
+			f.after(entry)
 		}
 		log = log[:at[0]]
 	}
@@ -96,9 +93,31 @@ func goFailure(test, log string) Failure {
 
 // failureIn describes a command that has failed without naming a test.
 func failureIn(output, reason string) Failure {
-	if line := assertionLine.FindStringSubmatch(output); line != nil {
+	if line := assertionLine().FindStringSubmatch(output); line != nil {
 		return Failure{Reason: line[1], Detail: output, Cause: Assertion}
 	}
-	lines := strings.Split(strings.TrimSpace(output), "\n") // earlier ones may report errors that the test retried
-	return Failure{Reason: reason, Detail: output, Cause: causeOf(lines[len(lines)-1])}
+	f := Failure{Reason: reason, Detail: output}
+	said := messagesIn(output)
+	for i, message := range slices.Backward(said) {
+		if i == len(said)-1 {
+			f.Cause = causeOf(message)
+		} else {
+			f.after(message)
+		}
+	}
+	return f
+}
+
+const duringHandling = "During handling of the above exception, another exception occurred:"
+
+var (
+	// stack matches the lines around exceptions in the traces of Python, Node and Java.
+	stack = pattern(`(?m)^(Traceback \(most recent call last\):(\n  .*)*|` + duringHandling +
+		`|The above exception was the direct cause of the following exception:|[ \t]+at .*(:\d+\)?|<anonymous>\)))$`)
+	// oneMessage matches a line and those that continue it, as libpq writes them.
+	oneMessage = pattern(`\S.*(\n\t.*)*`)
+)
+
+func messagesIn(output string) []string {
+	return oneMessage().FindAllString(stack().ReplaceAllString(output, ""), -1)
 }

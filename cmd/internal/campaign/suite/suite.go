@@ -10,7 +10,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -57,8 +56,8 @@ func (r *Run) Begin() []string {
 }
 
 var (
-	namedFile = regexp.MustCompile(`[^\s='"]+\.xml\b`)
-	pytest    = regexp.MustCompile(`\bpy\.?test(-3)?(\s|$)`)
+	namedFile = pattern(`[^\s='"]+\.xml\b`)
+	pytest    = pattern(`\bpy\.?test(-3)?(\s|$)`)
 )
 
 func isXML(name string) bool { return strings.HasSuffix(name, ".xml") }
@@ -67,7 +66,7 @@ func isXML(name string) bool { return strings.HasSuffix(name, ".xml") }
 func (r *Run) candidates() map[string]fs.FileInfo {
 	paths := find(r.Dir, isXML)
 	found := map[string]fs.FileInfo{}
-	named := namedFile.FindAllString(os.ExpandEnv(r.Command+" $PYTEST_ADDOPTS"), -1)
+	named := namedFile().FindAllString(os.ExpandEnv(r.Command+" $PYTEST_ADDOPTS"), -1)
 	for _, path := range append(paths, named...) {
 		if !filepath.IsAbs(path) {
 			path = filepath.Join(r.Dir, path)
@@ -81,7 +80,7 @@ func (r *Run) candidates() map[string]fs.FileInfo {
 
 // End returns the report of a command that has exited, and has printed output.
 func (r *Run) End(status int, output string) (report Report) {
-	output = colours.ReplaceAllString(output, "")
+	output = colours().ReplaceAllString(output, "")
 	found, err := r.readAll(&report)
 	if !found {
 		report.Problem = problemIn(output)
@@ -91,7 +90,7 @@ func (r *Run) End(status int, output string) (report Report) {
 	case err != nil:
 		return Report{Problem: err.Error(), Unread: true}
 	case len(report.Failures) > 0:
-	case status >= 2 && status <= 4 && pytest.MatchString(r.Command): // interrupted, internal error, wrong call
+	case status >= 2 && status <= 4 && pytest().MatchString(r.Command): // interrupted, internal error, wrong call
 		report.Problem = cmp.Or(report.Problem, fmt.Sprint("pytest could not run the tests; exit status ", status))
 	case found && report.Ran == 0:
 		report.Problem = cmp.Or(report.Problem, noTests)

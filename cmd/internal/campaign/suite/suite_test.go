@@ -80,6 +80,26 @@ func TestRun_OfPytest(t *testing.T) {
 	}
 }
 
+func TestRun_CleanUpHidesNoFinding(t *testing.T) {
+	mustrun.Need(t, mustrun.Python)
+	dir := project(t, map[string]string{"t.py": `import redis
+def test_down(): redis.Redis("127.0.0.76", ` + troubledServer(t, nil) + `).ping()
+def test_asserts():
+    try: assert 1 == 2
+    finally: test_down()
+def test_raises():
+    try: raise KeyError(7)
+    finally: test_down()
+def test_lines(): raise OSError("connection refused\nand the order is gone")
+`})
+	const want = "4 ran, t.test_down-, t.test_asserts?-, t.test_raises?-, t.test_lines?-. "
+	for _, style := range []string{"auto", "native", "no"} {
+		if got := report(t, dir, "/usr/bin/python3 -m pytest t.py --tb="+style, true); got != want {
+			t.Errorf("--tb=%s: %q, want %q", style, got, want)
+		}
+	}
+}
+
 func TestRun_OfOtherCommands(t *testing.T) {
 	const surefire = "\uFEFF" + `<?xml version="1.0" encoding="ISO-8859-1"?><testsuite>
 <testcase classname="A" name="a"><failure type="org.opentest4j.AssertionFailedError">` + "\x1b[0m" + `
