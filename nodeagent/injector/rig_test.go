@@ -186,9 +186,7 @@ func (r *rig) addGuest(name string, kernel []byte) *api.GuestSpec {
 // program returns vmmtest.Program, with the first place of each text of a pair replaced by the second.
 func (r *rig) program(pairs ...[2]string) []byte {
 	program := string(vmmtest.Program())
-	// It clears so many words at its start that the card's queues are among them. With those of an earlier boot, it
-	// would answer up to 65,535 frames that it has never received.
-	for _, pair := range append(pairs, [2]string{"\xb9\x00\x08\x00\x00", "\xb9\x00\x20\x04\x00"}) {
+	for _, pair := range pairs {
 		if !strings.Contains(program, pair[0]) {
 			r.t.Fatalf("the program lacks the instructions %x", pair[0])
 		}

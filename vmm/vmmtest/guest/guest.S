@@ -61,6 +61,9 @@ start:
 	xorl	%eax, %eax
 	movl	$0x2000 / 4, %ecx
 	rep stosl
+	movl	$RXQ, %edi		# an old index would stand for up to 65,535 new frames
+	movl	$2 * (TXQ - RXQ) / 4, %ecx
+	rep stosl
 	movl	$RING, %edi
 	movl	$QSIZE * 4096 / 4, %ecx
 	rep stosl
