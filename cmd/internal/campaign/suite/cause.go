@@ -48,6 +48,7 @@ func causeOf(message string) Cause {
 	if len(message) > maxMessage {
 		message = message[:maxMessage] + " …" // an unknown word
 	}
+	message = goPlace().ReplaceAllString(message, "")
 	quoted := outageText().MatchString(message)
 	switch {
 	case outageType().MatchString(message), quoted && allKnown().MatchString(message):
@@ -58,13 +59,13 @@ func causeOf(message string) Cause {
 	return Unclear
 }
 
-// interruption matches the exceptions by which asyncio ends a call that has timed out.
-var interruption = pattern(`^\s*(asyncio\.exceptions\.)?(Cancelled|Timeout)Error\s*$`)
+// interruption matches what Python's libraries handle by themselves: a call that has timed out, or a reply cut short.
+var interruption = pattern(`^\s*((asyncio\.exceptions\.)?(Cancelled|Timeout)Error|` +
+	`ValueError: invalid literal for int\(\) with base 16: b'')\s*$`)
 
 // after weighs something that the test has said before it failed. An outage of its clean-up must not hide a finding.
 func (f *Failure) after(earlier string) {
-	if f.Cause == Outage && causeOf(goPlace().ReplaceAllString(earlier, "")) != Outage &&
-		!interruption().MatchString(earlier) {
+	if f.Cause == Outage && causeOf(earlier) != Outage && !interruption().MatchString(earlier) {
 		f.Reason, f.Cause = inOneLine(earlier)+"; later "+f.Reason, Mixed
 	}
 }

@@ -143,6 +143,8 @@ func TestCause_OwnWordsAreNoOutage(t *testing.T) {
 		"bank.LostWriteError: key 7: timed out",
 		"org.apache.bank.LostAfterTimeoutException: 7",
 		"VerifyChecksum(): unexpected EOF",
+		"ConnectionError: 3 orders are missing",
+		"timed out",
 		"get 4 != 5: i/o timeout",
 	} {
 		wantCause(t, suite.Mixed, said)

@@ -41,20 +41,29 @@ var (
 		`(assert |Failed: |[\w.]*Assertion\w*\b|(Error: )?expect\()`)
 )
 
+// pytestTimeout begins the message of pytest-timeout, which looks like that of an assertion.
+const pytestTimeout = "Failed: Timeout"
+
 func (f finding) of(test string) Failure {
-	message := cmp.Or(f.Message, stack().ReplaceAllString(f.Text, ""), f.Type, "it has failed")
+	message := cmp.Or(f.Message, stack().ReplaceAllString(f.Text, ""), f.Type, noReason)
 	line, _, _ := strings.Cut(strings.TrimSpace(message), "\n")
 	failure := Failure{Test: test, Reason: line, Detail: f.Text, Cause: causeOf(f.Type + "\n" + message)}
 	switch {
 	case line == "Failed": // Go's reporters say no more
 		return goFailure(test, f.Text)
-	case strings.Contains(line, "Failed: Timeout"): // of pytest-timeout
-	case assertionType().MatchString(f.Type) || assertionText().MatchString(line):
+	case strings.Contains(line, pytestTimeout):
+	case assertionType().MatchString(f.Type) || assertionText().MatchString(line),
+		strings.Contains(f.Text, "[ERR_ASSERTION]"): // of "node --test"
 		failure.Cause = Assertion
 	}
 	traces := strings.Split(f.Text, duringHandling)
 	for _, trace := range traces[:len(traces)-1] {
-		failure.after(exceptionOf(trace))
+		earlier := inOneLine(exceptionOf(trace))
+		if failure.Cause != Assertion && assertionText().MatchString(earlier) && !strings.Contains(earlier, pytestTimeout) &&
+			!strings.HasPrefix(line, "failed on setup") {
+			failure.Reason, failure.Cause = earlier, Assertion
+		}
+		failure.after(earlier)
 	}
 	return failure
 }

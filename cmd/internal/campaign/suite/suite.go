@@ -16,7 +16,10 @@ import (
 	"fermata/protocol/text"
 )
 
-const noTests = "no tests ran"
+const (
+	noTests  = "no tests ran"
+	noReason = "it has failed"
+)
 
 // Run is one run of a command.
 type Run struct {
@@ -86,6 +89,7 @@ func (r *Run) End(status int, output string) (report Report) {
 		report.Problem = problemIn(output)
 		report.readGo(output)
 	}
+	report.Failures = withoutParents(report.Failures)
 	switch {
 	case err != nil:
 		return Report{Problem: err.Error(), Unread: true}

@@ -53,8 +53,8 @@ def test_good(): pass
 def test_bare(): assert [] == [1]
 def test_told(): assert False, "lost"
 def test_fail(): pytest.fail("lost")
-def test_down(): raise ConnectionError("AssertionError")
-def test_own(): raise RuntimeError("4 after a timeout")
+def test_down(): raise ConnectionError()
+def test_own(): raise ConnectionError("AssertionError")
 def test_early(ready): pass
 def test_late(audit): pass
 def test_skip(): pytest.skip("no server")
@@ -92,7 +92,7 @@ def test_raises():
     finally: test_down()
 def test_lines(): raise OSError("connection refused\nand the order is gone")
 `})
-	const want = "4 ran, t.test_down-, t.test_asserts?-, t.test_raises?-, t.test_lines?-. "
+	const want = "4 ran, t.test_down-, t.test_asserts!, t.test_raises?-, t.test_lines?-. "
 	for _, style := range []string{"auto", "native", "no"} {
 		if got := report(t, dir, "/usr/bin/python3 -m pytest t.py --tb="+style, true); got != want {
 			t.Errorf("--tb=%s: %q, want %q", style, got, want)
@@ -149,12 +149,23 @@ func TestSkip(t *testing.T) { t.Skip() }
 `, "z/z_test.go": `package z
 import "testing"
 func TestBoth(t *testing.T) { t.Log("fine") }
+`, "_more/m_test.go": `package m
+import ("log"; "testing")
+func TestDown(t *testing.T) { t.Fatal("connection refused") }
+func TestExit(t *testing.T) { log.Fatal("20 writes are lost") }
+func TestLogs(t *testing.T) {
+	t.Log("begun")
+	t.Run("part", func(t *testing.T) { defer t.Log("cleaning up"); TestDown(t) })
+}
 `})
 	for args, want := range map[string]string{
 		"":             "4 ran, TestDown/part-, TestLost?, TestBoth?-. ",
 		"-v | cat":     "6 ran, TestDown/part-, TestLost?, TestBoth?-. ",
 		"-v -run Skip": "0 ran. no tests ran",
 		"-run Typo":    "0 ran. no tests ran",
+
+		"./_more -v -run 'Down|Exit'": "3 ran, TestDown/part-, TestDown-, ?-. ",
+		"./_more -run Logs":           "2 ran, TestLogs?-, TestLogs/part?-. ",
 	} {
 		if got := report(t, dir, "go test -vet=off ./... "+args, true); got != want {
 			t.Errorf("go test %s: %q, want %q", args, got, want)

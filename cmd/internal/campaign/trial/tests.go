@@ -121,11 +121,11 @@ func (v *visit) checkWithTests(ctx context.Context, s scenario.Step) {
 	v.host.checking.Store(true)
 	patience := time.Now().Add(warmUp)
 	r := v.runTests(ctx, s)
-	// Only the JUnit file or a test's own log shows that an outage is all that it has met.
-	for len(v.File.Services) > 0 && len(r.Failures) > 0 && r.Failures[0].Test != "" &&
-		r.first(suite.Assertion, suite.Unclear) == nil && r.begun.Before(patience) && wait.For(ctx, longestPause) == nil {
+	for len(v.File.Services) > 0 && len(r.Failures) > 0 && r.first(suite.Assertion, suite.Unclear) == nil &&
+		r.begun.Before(patience) && wait.For(ctx, longestPause) == nil {
 		if f := r.first(suite.Mixed); f != nil {
-			v.doubt(verdict.Describe("test", f.Test, "", oneLine(f.Reason)) + "; that may be a bug or just a slow start")
+			v.doubt(verdict.Describe("test", cmp.Or(f.Test, s.Name), "", oneLine(f.Reason)) +
+				"; that may be a bug or just a slow start")
 		}
 		v.record(outcome.HealEvent, scenario.Step{Name: s.Name}, r.result)
 		r = v.runTests(ctx, s)

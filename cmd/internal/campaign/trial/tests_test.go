@@ -39,6 +39,7 @@ func TestOnce(t *testing.T) {
 	w.wantOfServices(fail, "lost", saying("lost"))
 	w.wantOfServices(open, "lost; later", saying("lost+EOF"))
 	w.wantOfServices(open, "no tests ran", saying(""))
+	w.wantOfServices(pass, "", `checks: [{tests: "if mkdir $TMPDIR/once; then echo EOF; exit 1; fi"}]`)
 }
 
 func TestServices_NeedTheirWholeConsoles(t *testing.T) {

@@ -34,7 +34,7 @@ const serve = "#!/bin/sh\necho >>/data/log && wc -l </data/log\n"
 
 // The setup leaves 1000 lines, so a loss shows however early it comes.
 const tests = `#!/bin/bash
-read -r -t 60 count 2>&- </dev/tcp/127.0.0.1/$FERMATA_PORT_STORE_7000 || { echo connection refused; exit 1; }
+read -r -t 60 count 2>/dev/null </dev/tcp/127.0.0.1/$FERMATA_PORT_STORE_7000 || { echo connection refused; exit 1; }
 [ "$count" -gt "$(cat "$TMPDIR/last" 2>/dev/null || echo 1000)" ] || { echo "AssertionError: $count"; exit 1; }
 echo "$count" >"$TMPDIR/last"
 `
