@@ -60,7 +60,7 @@ func causeOf(message string) Cause {
 }
 
 // interruption matches what Python's libraries handle by themselves: a call that has timed out, or a reply cut short.
-var interruption = pattern(`^\s*((asyncio\.exceptions\.)?(Cancelled|Timeout)Error|` +
+var interruption = pattern(`^\s*((asyncio\.exceptions\.)?(Cancelled|Timeout)Error|anyio\.BrokenResourceError|` +
 	`ValueError: invalid literal for int\(\) with base 16: b'')\s*$`)
 
 // after weighs something that the test has said before it failed. An outage of its clean-up must not hide a finding.

@@ -10,7 +10,9 @@ var (
 	goPackage = pattern(`(?m)^(?:ok  |\?   |FAIL)\t\S+.*`)
 	goTest    = pattern(`^ *(?:=== (?:RUN|CONT|NAME)|--- (FAIL|PASS|SKIP):) +(\S+)`)
 	// goEnd matches the end of a package that has failed, if its TestMain has nothing to add.
-	goEnd = pattern(`\nFAIL\n((exit status|coverage:) .*\n)*$|\npanic: .*\[recovered`)
+	goEnd = pattern(`\nFAIL\n((exit status|coverage:) .*\n)*$`)
+	// goSilence matches the log of a test that has said nothing.
+	goSilence = pattern(`^(\s*(===|---) .*)*\s*$`)
 )
 
 // readGo adds what "go test" has printed. That names the tests that pass only with -v.
@@ -24,8 +26,10 @@ func (r *Report) readGo(output string) {
 			aborted = aborted || len(r.Failures) == named || !goEnd().MatchString(one)
 		}
 	}
-	if aborted && len(r.Failures) > 0 { // by log.Fatal or -timeout, which name no test
+	if aborted && len(r.Failures) > 0 { // a panic, log.Fatal or -timeout leave tests without a result
 		r.Failures = append(r.Failures, Failure{Reason: "a package may have failed outside its tests", Cause: Mixed})
+	} else if aborted && r.Problem == "" {
+		r.Failures = []Failure{failureIn(output, "a package has failed outside its tests")}
 	}
 	if skipped && r.Ran == 0 {
 		r.Problem = cmp.Or(r.Problem, noTests)
@@ -57,11 +61,17 @@ func (r *Report) readGoPackage(output string) (skipped bool) {
 
 // withoutParents drops the Go tests that have only failed because a subtest has. One with a log is doubtful.
 func withoutParents(all []Failure) (kept []Failure) {
+	parents := map[string]bool{}
 	for _, f := range all {
-		if f.Cause == Unclear && slices.ContainsFunc(all, func(g Failure) bool {
-			return strings.HasPrefix(g.Test, f.Test+"/")
-		}) {
-			if f.Reason == noReason {
+		for i, c := range f.Test {
+			if c == '/' {
+				parents[f.Test[:i]] = true
+			}
+		}
+	}
+	for _, f := range all {
+		if f.Cause == Unclear && parents[f.Test] {
+			if f.Reason == noReason && goSilence().MatchString(f.Detail) {
 				continue
 			}
 			f.Cause = Mixed

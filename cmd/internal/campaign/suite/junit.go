@@ -41,9 +41,6 @@ var (
 		`(assert |Failed: |[\w.]*Assertion\w*\b|(Error: )?expect\()`)
 )
 
-// pytestTimeout begins the message of pytest-timeout, which looks like that of an assertion.
-const pytestTimeout = "Failed: Timeout"
-
 func (f finding) of(test string) Failure {
 	message := cmp.Or(f.Message, stack().ReplaceAllString(f.Text, ""), f.Type, noReason)
 	line, _, _ := strings.Cut(strings.TrimSpace(message), "\n")
@@ -51,19 +48,14 @@ func (f finding) of(test string) Failure {
 	switch {
 	case line == "Failed": // Go's reporters say no more
 		return goFailure(test, f.Text)
-	case strings.Contains(line, pytestTimeout):
+	case strings.Contains(line, "Failed: Timeout"): // of pytest-timeout
 	case assertionType().MatchString(f.Type) || assertionText().MatchString(line),
 		strings.Contains(f.Text, "[ERR_ASSERTION]"): // of "node --test"
 		failure.Cause = Assertion
 	}
-	traces := strings.Split(f.Text, duringHandling)
+	traces := chain().Split(f.Text, -1)
 	for _, trace := range traces[:len(traces)-1] {
-		earlier := inOneLine(exceptionOf(trace))
-		if failure.Cause != Assertion && assertionText().MatchString(earlier) && !strings.Contains(earlier, pytestTimeout) &&
-			!strings.HasPrefix(line, "failed on setup") {
-			failure.Reason, failure.Cause = earlier, Assertion
-		}
-		failure.after(earlier)
+		failure.after(exceptionOf(trace))
 	}
 	return failure
 }

@@ -47,12 +47,15 @@ func failureIn(output, reason string) Failure {
 	return f
 }
 
-const duringHandling = "During handling of the above exception, another exception occurred:"
+// chained is what Python writes between two exceptions.
+const chained = `During handling of the above exception, another exception occurred:|` +
+	`The above exception was the direct cause of the following exception:`
 
 var (
+	chain = pattern(chained)
 	// stack matches the lines around exceptions in the traces of Python, Node and Java.
-	stack = pattern(`(?m)^(Traceback \(most recent call last\):(\n  .*)*|` + duringHandling +
-		`|The above exception was the direct cause of the following exception:|[ \t]+at .*(:\d+\)?|<anonymous>\)))$`)
+	stack = pattern(`(?m)^(Traceback \(most recent call last\):(\n  .*)*|` + chained +
+		`|[ \t]+at .*(:\d+\)?|<anonymous>\)))$`)
 	// oneMessage matches a line and those that continue it, as libpq writes them.
 	oneMessage = pattern(`\S.*(\n\t.*)*`)
 )

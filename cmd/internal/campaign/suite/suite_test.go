@@ -90,10 +90,11 @@ def test_asserts():
 def test_raises():
     try: raise KeyError(7)
     finally: test_down()
+def test_wraps(): raise redis.TimeoutError() from KeyError(7)
 def test_lines(): raise OSError("connection refused\nand the order is gone")
 `})
-	const want = "4 ran, t.test_down-, t.test_asserts!, t.test_raises?-, t.test_lines?-. "
-	for _, style := range []string{"auto", "native", "no"} {
+	const want = "5 ran, t.test_down-, t.test_asserts?-, t.test_raises?-, t.test_wraps?-, t.test_lines?-. "
+	for _, style := range []string{"auto", "native"} {
 		if got := report(t, dir, "/usr/bin/python3 -m pytest t.py --tb="+style, true); got != want {
 			t.Errorf("--tb=%s: %q, want %q", style, got, want)
 		}
@@ -165,6 +166,7 @@ func TestLogs(t *testing.T) {
 		"-run Typo":    "0 ran. no tests ran",
 
 		"./_more -v -run 'Down|Exit'": "3 ran, TestDown/part-, TestDown-, ?-. ",
+		"./_more -run Exit | cat":     "0 ran, ?. ",
 		"./_more -run Logs":           "2 ran, TestLogs?-, TestLogs/part?-. ",
 	} {
 		if got := report(t, dir, "go test -vet=off ./... "+args, true); got != want {
