@@ -26,6 +26,8 @@ type testCase struct {
 	Failures []finding `xml:"failure"`
 	Errors   []finding `xml:"error"`
 	Skipped  *finding  `xml:"skipped"`
+
+	inSuite bool
 }
 
 type finding struct {
@@ -87,16 +89,21 @@ func (r *Report) read(path string) error {
 	}
 	d := xml.NewDecoder(bytes.NewReader(bytes.Map(inXML, typed.Text(data))))
 	d.CharsetReader = func(_ string, r io.Reader) (io.Reader, error) { return r, nil }
-	for begun := false; ; {
+	for begun, suites := false, 0; ; {
 		token, err := d.Token()
 		start, starts := token.(xml.StartElement)
+		end, _ := token.(xml.EndElement)
 		switch {
 		case !begun && (err != nil || starts && !strings.HasPrefix(start.Name.Local, "testsuite")):
 			return errNoJUnit
 		case errors.Is(err, io.EOF):
 			return nil
-		case starts && start.Name.Local == "testcase":
-			var c testCase
+		case start.Name.Local == "testsuite":
+			suites++
+		case end.Name.Local == "testsuite":
+			suites--
+		case start.Name.Local == "testcase":
+			c := testCase{inSuite: suites > 0}
 			if err = d.DecodeElement(&c, &start); err == nil {
 				r.add(c)
 			}
@@ -127,7 +134,11 @@ func (r *Report) add(c testCase) {
 			r.Problem = cmp.Or(r.Problem, "the tests of "+name+" could not be loaded: "+cause)
 			return
 		}
-		r.Failures = append(r.Failures, f.of(name))
+		failure := f.of(name)
+		if failure.Cause == Outage && c.inSuite && f.Type == "testCodeFailure" {
+			failure.Reason, failure.Cause = failure.Reason+" (Node does not report what its parent has found)", Mixed
+		}
+		r.Failures = append(r.Failures, failure)
 	}
 	if c.Skipped == nil && c.Status != "notrun" || c.Skipped != nil && c.Skipped.Type == "pytest.xfail" {
 		r.Ran++

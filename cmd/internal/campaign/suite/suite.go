@@ -94,6 +94,10 @@ func (r *Run) End(status int, output string) (report Report) {
 	case err != nil:
 		return Report{Problem: err.Error(), Unread: true}
 	case len(report.Failures) > 0:
+		if line := assertionLine().FindStringSubmatch(output); line != nil && // of a thread, or of a second program
+			!slices.ContainsFunc(report.Failures, func(f Failure) bool { return f.Cause != Outage }) {
+			report.Failures[0].after(line[1])
+		}
 	case status >= 2 && status <= 4 && pytest().MatchString(r.Command): // interrupted, internal error, wrong call
 		report.Problem = cmp.Or(report.Problem, fmt.Sprint("pytest could not run the tests; exit status ", status))
 	case found && report.Ran == 0:

@@ -106,6 +106,7 @@ func TestRun_OfOtherCommands(t *testing.T) {
 <testcase classname="A" name="a"><failure type="org.opentest4j.AssertionFailedError">` + "\x1b[0m" + `
 </failure></testcase>
 <testcase classname="A" name="b"><error type="java.net.ConnectException"/></testcase></testsuite>`
+	const ofNode = `<testcase name="n"><failure type="testCodeFailure" message="fetch failed"/></testcase>`
 	for _, c := range []struct {
 		command, want string
 		alone         bool
@@ -119,6 +120,9 @@ func TestRun_OfOtherCommands(t *testing.T) {
 		{"mkdir -p a/b; cp old.xml a/b", "2 ran, A.a!, A.b-. ", true},
 		{`cp old.xml "$FERMATA_JUNIT"`, "2 ran, A.a!, A.b-. ", false},
 		{`mkdir "$FERMATA_JUNIT"; cp old.xml "$FERMATA_JUNIT"`, "2 ran, A.a!, A.b-. ", false},
+		{"echo '<testsuites><testsuite>" + ofNode + "</testsuite>" + ofNode + "</testsuites>' >n.xml",
+			"2 ran, n?-, n-. ", true},
+		{"echo '<testsuites>" + ofNode + "</testsuites>' >n.xml; echo AssertionError", "1 ran, n?-. ", true},
 		{"cp old.xml new.xml", "0 ran. trials side by side", false},
 		{"head -n 2 old.xml >new.xml", "0 ran. read ", true},
 	} {
