@@ -56,7 +56,8 @@ const clientWords = `(at |on |to |for url: )?` + address + `(->` + address + `)?
 	`error reading (from server|server preface)|failed to write client preface|use of closed network connection|` +
 	`(received context error )?while waiting for (connection|connections to become ready|new LB policy update)|` +
 	// HTTP
-	`curl: \(22\)|after \d+ (ms|milliseconds)( with \d+( out of \d+)? bytes received)?|Operation|Empty reply from server|` +
+	`curl: \(22\)|after \d+ (ms|milliseconds)( with \d+( out of \d+)? bytes received)?|` +
+	`Operation|Empty reply from server|` +
 	`transfer closed with \d+ bytes remaining to read|Bad Gateway|Service (Temporarily )?Unavailable|Gateway Time-?out|` +
 	// PostgreSQL and MySQL
 	`psql|org\.postgresql\.util\.PSQLException|connection to server|consuming input failed|SQLSTATE 57P0[123]|` +
