@@ -74,7 +74,7 @@ static void send_packet(struct card *c) {
 	u32 at = c->out.offered.index % slots, six = draw() % 2, tag = draw() % 4 ? 0 : 4, odd = draw() % 3 == 0;
 	u32 length = SMALL - ETHERNET - tag;
 	struct frame *f = (struct frame *)(c->sent + at * slot);
-	u8 *ip = f->to + ETHERNET + tag, *transport = ip + (six ? 40 + 8 * odd : 20);
+	u8 *ip = (u8 *)f + VIRTIO + ETHERNET + tag, *transport = ip + (six ? 40 + 8 * odd : 20);
 	fill((u32 *)f, (VIRTIO + SMALL) / 4, 0);
 	for (int i = 0; i < 6; i++) f->from[i] = f->to[i] = c->address[i];
 	f->to[5] = c->address[5] % c->address[4] + 1, f->type = 0x0081;
