@@ -53,6 +53,7 @@ func TestChanged_InThisTree(t *testing.T) {
 		{"experiments/guests/programs/src/init", "vmm/qemu", "imageio/pack"},
 		{"docs/tutorial.md", "experiments/tutorial", "experiments/trials"},
 		{"configs/agent.yaml", "cmd/fermata", "vmm/qemu"},
+		{"configs/bundle/launcher.c", "experiments/bundle", "vmm/qemu"},
 		{"CONTRIBUTING.md", "cmd/internal/house", "nodeagent"},
 	} {
 		if got := own.affectedBy([]string{c.file}); !slices.Contains(got, c.affected) || slices.Contains(got, c.spared) {

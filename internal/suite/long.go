@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"os"
 	"strings"
 	"time"
 )
@@ -75,6 +76,9 @@ func (t tree) runAndRecord(p part, out io.Writer) (string, error) {
 		return "", err
 	}
 	err := before
+	if tiers := os.Getenv("FERMATA_MUST_RUN"); tiers != "offered" && tiers != "all" {
+		err = fmt.Errorf("FERMATA_MUST_RUN=%s lets it skip some of its cases", tiers)
+	}
 	if err == nil {
 		_, err = t.commitWithFilesOf(p, commit)
 	}

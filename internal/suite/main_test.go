@@ -30,6 +30,7 @@ const commitAll = "git add -A; git -c user.name=a -c user.email=a@example.org -c
 func enterModule(t *testing.T, files map[string]string) {
 	t.Helper()
 	t.Chdir(t.TempDir())
+	t.Setenv("FERMATA_MUST_RUN", "offered")
 	t.Setenv(machinetest.SpoiltEnv, "")                                           // the command sets it
 	for _, name := range []string{"GIT_DIR", "GIT_INDEX_FILE", "GIT_WORK_TREE"} { // git sets them for its hooks
 		t.Setenv(name, "")

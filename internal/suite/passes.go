@@ -44,7 +44,7 @@ var sample = []string{
 	"SnapshotDisk_OurRead", "SnapshotDisk_Close", "SnapshotDisk_Copy", "LeaveServer", "Machine_Hung",
 	// imageio/repository
 	"Base_Metamorphic", "Opened_", "Outcome_", "Writer_", "Nodes_Write", "Nodes_Two", "Direct_", "Read_", "Faulty_Hang",
-	"Put_Changing", "Put_Source", "Refer_",
+	"Put_Changing", "Put_Source", "Refer_", "Renew_ThatStalls",
 }
 
 // beside runs from the start, one package after the other. The first is the slowest, and often waits. The others use

@@ -59,36 +59,38 @@ func (t tree) exposuresOf(parts []part) (map[string]exposure, error) {
 //
 // CI cannot add to the record, so a strict order would repeat one share until somebody else does. Each exposure is
 // therefore multiplied by a lot: a part always precedes one that is half as exposed, and closer ones take turns. Fuzz
-// targets depend on few files, and would always lose. They have places of their own, which go by lot alone.
+// targets, and the tests of the product's own packages, depend on few files, and would always lose. They have places of
+// their own, which go by lot alone.
 func shareOf(all []part, exposures map[string]exposure, commit string, left time.Duration) []part {
-	var tests, targets []part
-	rank := map[string]float64{}
-	for _, p := range all {
-		rank[p.name] = lot(commit, p.name)
-		switch {
-		case p.kind == measurement || exposures[p.name] == 0:
-		case p.kind == fuzzing:
-			targets = append(targets, p)
-		default:
-			tests, rank[p.name] = append(tests, p), rank[p.name]*float64(exposures[p.name])
-		}
+	open := slices.DeleteFunc(slices.Clone(all), func(p part) bool {
+		return p.kind == measurement || exposures[p.name] == 0
+	})
+	byLot, byExposure := map[string]float64{}, map[string]float64{}
+	for _, p := range open {
+		byLot[p.name] = lot(commit, p.name)
+		byExposure[p.name] = byLot[p.name] * float64(exposures[p.name])
 	}
-	take := func(from []part, most int) (taken, rest []part) {
-		slices.SortStableFunc(from, func(a, b part) int { return cmp.Compare(rank[b.name], rank[a.name]) })
-		for _, p := range from {
-			if len(taken) < most && p.estimate <= left {
+	take := func(most int, wanted func(part) bool, rank map[string]float64) (taken []part) {
+		slices.SortStableFunc(open, func(a, b part) int { return cmp.Compare(rank[b.name], rank[a.name]) })
+		var rest []part
+		for _, p := range open {
+			if len(taken) < most && wanted(p) && p.estimate <= left {
 				taken, left = append(taken, p), left-p.estimate
 			} else {
 				rest = append(rest, p)
 			}
 		}
-		return taken, rest
+		open = rest
+		return taken
 	}
-	first, tests := take(tests, 1) // before the fuzz targets, or the longest tests would never fit
-	targets, _ = take(targets, fuzzTurns)
-	tests, _ = take(tests, len(tests))
-	return slices.Concat(first, tests, targets)
+	isTest := func(p part) bool { return p.kind != fuzzing }
+	first := take(1, isTest, byExposure) // before the lots, or the longest tests would never fit
+	targets := take(fuzzTurns, func(p part) bool { return !isTest(p) }, byLot)
+	narrow := take(1, func(p part) bool { return isTest(p) && slices.ContainsFunc(p.dirs, inProduct) }, byLot)
+	return slices.Concat(first, narrow, take(len(open), isTest, byExposure), targets)
 }
+
+func inProduct(dir string) bool { return !within(dir, "experiments") }
 
 // lot returns a number from 1 to less than 2.
 func lot(commit, name string) float64 {

@@ -77,6 +77,13 @@ func TestRecord_HasOnlyPassesOfCommittedFiles(t *testing.T) {
 	}
 }
 
+func TestRecord_HasNoPassThatMayHaveSkippedCases(t *testing.T) {
+	enterParts(t, "")
+	t.Setenv("FERMATA_MUST_RUN", "qemu")
+	wantRun(t, "long b", true, "not recorded: FERMATA_MUST_RUN=qemu")
+	wantRecorded(t)
+}
+
 func TestRecord_RefusesALineWithoutAHash(t *testing.T) {
 	enterParts(t, "")
 	shell(t, "mkdir .ci; echo a HEAD >"+recordFile)
@@ -106,6 +113,18 @@ func TestShare_RanksByExposure(t *testing.T) {
 	want := []string{"new most many fuzz", "new most more fuzz"}
 	if got := slices.Sorted(maps.Keys(shares)); !slices.Equal(got, want) {
 		t.Errorf("the shares are %q, want %q", got, want)
+	}
+}
+
+func TestShare_HasAPlaceForAPartWithFewFiles(t *testing.T) {
+	all := []part{{name: "model", dirs: []string{"protocol/cut"}, estimate: time.Minute}}
+	exposures := map[string]exposure{"model": 1}
+	for i := range 20 {
+		all = append(all, part{name: strconv.Itoa(i), dirs: []string{"experiments/trials"}, estimate: time.Minute})
+		exposures[strconv.Itoa(i)] = 3
+	}
+	if share := shareOf(all, exposures, "commit", shareLength); len(share) != 15 || share[1].name != "model" {
+		t.Errorf("the share is %s, want 15 parts with model as the second", namesOf(share))
 	}
 }
 

@@ -116,8 +116,9 @@ func (b *builder) addDocuments(ctx context.Context) error {
 	return err
 }
 
+// config names a file by its path from this package, so that internal/suite sees which tests depend on it.
 func (b *builder) config(name string) string {
-	return filepath.Join(b.source, "configs", "bundle", name)
+	return filepath.Join(b.source, "experiments/internal/bundle", "../../../configs/bundle", name)
 }
 
 // part returns the absolute path of a part.
