@@ -92,6 +92,7 @@ func TestMistakes_AreOneLine(t *testing.T) {
 		{"cluster start demo --on node1", 2, "--on node1: want GUEST=NODE"},
 		{"cluster console demo", 2, "GUEST is missing"},
 		{"cluster policy set demo", 2, "at least one of the flags"},
+		{"job end", 2, "give at least one of the flags --job, --key ("},
 		{"cluster policy set demo --keep-last -1", 2, "--keep-last"},
 		{"checkpoint demo --progress loud", 2, "want auto, plain, none"},
 		{"checkpoint demo --label " + strings.Repeat("x", 257), 2, "--label: 257 bytes"},

@@ -265,7 +265,7 @@ func TestRepo_Encrypted(t *testing.T) {
 		{"FERMATA_REPOSITORY_KEY_FILE", 14, []string{"--repository", sealed}},
 		{"not encrypted", 2, []string{"--repository", plain, "--key-file", first}},
 		{"no such file", 2, []string{"--repository", sealed, "--key-file", second}},
-		{"none of the others can be", 2, []string{"--repository", sealed, "--key-file", first, "--key-command", "cat " + first}},
+		{"only one of the flags --key-command, --key-file", 2, []string{"--repository", sealed, "--key-file", first, "--key-command", "cat " + first}},
 	} {
 		if r := fermata(t, nil, append([]string{"repo", "stats"}, c.args...)...); r.status != c.status || !strings.Contains(r.stderr, c.says) {
 			t.Errorf("%v: %+v", c.args, r)

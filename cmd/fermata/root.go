@@ -43,15 +43,8 @@ func run(ctx context.Context, env *app.Env) error {
 		return err
 	}
 	// No command has started, so the mistake is in the command line.
-	return app.Usage(fmt.Errorf("%w (see %q)", unnamed{err}, cmd.CommandPath()+" --help"))
+	return app.Usage(fmt.Errorf("%w (see %q)", mistake{err}, cmd.CommandPath()+" --help"))
 }
-
-// unnamed is an error without the program's name at its beginning, where app.Main puts that anyway.
-type unnamed struct{ error }
-
-func (u unnamed) Error() string { return strings.TrimPrefix(u.error.Error(), app.Name+" ") }
-
-func (u unnamed) Unwrap() error { return u.error }
 
 // newRootCommand returns the root command with all its subcommands.
 func newRootCommand(env *app.Env) *cobra.Command {

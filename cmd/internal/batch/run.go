@@ -114,7 +114,7 @@ func (r *runner) addFlags(c *cobra.Command) {
 	f.BoolVar(&r.request.StepClock, "step-clock", false, "set the guests' clocks at each restart")
 	f.StringVar(&r.atWalltime, "at-walltime", atRequeue, "`WHAT` to do when time is up")
 	f.DurationVar(&r.margin, "margin", 30*time.Second, "`TIME` left after the last checkpoint")
-	f.DurationVar(&r.patience, "patience", 2*time.Minute, "`TIME` to wait for the cluster")
+	f.DurationVar(&r.patience, "patience", 2*time.Minute, "`TIME` to retry before a requeue")
 	f.BoolVar(&r.rawConsole, "raw-console", false, "keep the guests' escape sequences")
 	f.StringVar(&r.accel, "accel", autoAccel, "`NAME`: auto, kvm or tcg")
 	verb.Complete(c, "at-walltime", atWalltimeNames)
