@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// The patterns in this file read what test runners print. They matter only if there is no JUnit file.
+// The patterns in this file read what test runners print.
 var (
 	colours = pattern("\x1b\\[[0-9;]*m")
 	// The forms are those of Python, Mocha and Node, of Node's TAP, of Jest, and of Rust.
