@@ -12,10 +12,6 @@ import (
 	"fermata/experiments/internal/containers"
 )
 
-// haltOnRace ends a process at its first report, because nobody reads the log of a daemon in a guest. The kernel gives
-// the variable to the first process, and the image gives it to all others.
-const haltOnRace = "GORACE=halt_on_error=1"
-
 // raceJob has several processes that use a shared directory at the same time.
 const raceJob = `for i in 1 2 3 4; do cat /data/in >/data/out$i && ls -l /data >/dev/null & done; wait
 ssh g1 cat '/data/out*'`
@@ -48,7 +44,7 @@ func TestLong_Race_Init(t *testing.T) {
 	}
 	image := filepath.Join(j.Dir, "image")
 	j.check(containers.Write(t.Context(), image, v1.Config{
-		Cmd: []string{"/serve"}, Env: []string{haltOnRace + " atexit_sleep_ms=0"},
+		Cmd: []string{"/serve"}, Env: []string{"GORACE=atexit_sleep_ms=0"},
 	}, j.tree(map[string]string{
 		"serve": report(`{"antithesis_setup":{"status":"complete"}}`) + "while echo serving; do sleep 1; done",
 		"opt/antithesis/test/v1/t/parallel_driver_a": report(
@@ -64,6 +60,6 @@ func TestLong_Race_Init(t *testing.T) {
 		t.Error(output())
 	}
 
-	file := j.writeForAll("race.yaml", fmt.Appendf(nil, raceCampaign, quickBoot+" "+haltOnRace))
+	file := j.writeForAll("race.yaml", fmt.Appendf(nil, raceCampaign, quickBoot))
 	j.must(nil, "campaign", "run", file, "--out", filepath.Join(j.Dir, "out"))
 }
