@@ -76,7 +76,7 @@ const exitStatusHelp = `Exit status, with the class of the error:
    13  unknown-outcome  no answer came; the operation may have been carried out
    14  denied           the certificate, key or permission is missing or wrong
    20                   a trial of a campaign has failed
-   21                   a trial was inconclusive, and none has failed
+   21                   no trial has failed, but the campaign is inconclusive
    75                   a batch job has not finished, and can be continued
   130                   the command was interrupted
 exec, ssh and batch jobs also pass on the status of the command in the guest.`

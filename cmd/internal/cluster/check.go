@@ -10,6 +10,7 @@ import (
 	"fermata/cmd/internal/render"
 	"fermata/cmd/internal/upspec"
 	"fermata/cmd/internal/verb"
+	"fermata/protocol/fault"
 )
 
 func newClusterCheckCommand(o *operator) *cobra.Command {
@@ -28,7 +29,7 @@ For a Compose file, it prints the specification that the file stands for. It
 builds and pulls nothing, and so names all images as those of registries.`,
 		Example: `  fermata cluster check -f configs/cluster.yaml
   fermata cluster check -f cluster.yaml -o json | jq '.guests[].memory'`,
-		Args: cobra.NoArgs,
+		Args: noBareFile,
 		RunE: func(c *cobra.Command, _ []string) error {
 			s, err := files.Read(c.Context(), o.Env, "")
 			if err != nil {
@@ -63,4 +64,9 @@ func asJSON(document []byte) ([]byte, error) {
 	}
 	data, err := json.MarshalIndent(tree, "", "  ")
 	return append(data, '\n'), err
+}
+
+// noBareFile accepts no argument. The commands of campaigns take their file as one, so users try that here, too.
+func noBareFile(c *cobra.Command, args []string) error {
+	return fault.WithHint(verb.Names()(c, args), "put -f before a file")
 }

@@ -51,7 +51,7 @@ problem with its line. Relative paths are relative to the specification file.
 FILE may also be a Compose file, as for "fermata up".`,
 		Example: `  fermata cluster create -f configs/cluster.yaml
   generate-spec | fermata cluster create -f -`,
-		Args: cobra.NoArgs,
+		Args: noBareFile,
 		RunE: func(c *cobra.Command, _ []string) error {
 			s, err := files.Read(c.Context(), o.Env, "")
 			if err != nil {

@@ -92,6 +92,9 @@ saved; start a new one with a larger disk, and move its files with "fermata cp".
 	c.Args = func(c *cobra.Command, args []string) error {
 		err := verb.Names("[CLUSTER]")(c, f.TakeCommand(args, c.ArgsLenAtDash()))
 		if c.Flags().Changed("container") {
+			if err != nil && f.Container == "" { // an unset variable
+				return fmt.Errorf("%s: --container is empty", c.CommandPath())
+			}
 			return fault.WithHint(err, "put -- before a command")
 		}
 		return err
