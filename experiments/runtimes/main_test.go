@@ -44,7 +44,7 @@ func TestLong_ProgramsAsInRuntimes(t *testing.T) { passes(t, "-images", ofProgra
 // TestLong_SIFsAsInRuntimes takes about 9 minutes.
 func TestLong_SIFsAsInRuntimes(t *testing.T) { passes(t, "-images", ofSIFs) }
 
-// TestLong_RealRuntimes asks Docker, Podman and Apptainer again. It takes about 10 minutes.
+// TestLong_RealRuntimes asks Docker, Podman and Apptainer again. It takes about 15 minutes.
 func TestLong_RealRuntimes(t *testing.T) {
 	if *update {
 		passes(t, "-renew", "answers")
