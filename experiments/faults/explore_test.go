@@ -38,7 +38,7 @@ func TestLong_Explore(t *testing.T) {
 		t.Fatalf("%+v, %v, want a failure", c.Tally, err)
 	}
 	var s printed.Shrunk
-	must(t, lab.Command(ctx, t.Output(), &s, "campaign", "shrink", out, "--tries", "1", "--budget", "12", "-o", "json"))
+	must(t, lab.Command(ctx, t.Output(), &s, "campaign", "shrink", out, "--tries", "3", "--budget", "24", "-o", "json"))
 	if len(s.Plan.Faults) != 3 {
 		t.Fatalf("the path %q has shrunk to %q", s.Before, s.Plan.Faults)
 	}
