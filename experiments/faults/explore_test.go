@@ -20,7 +20,7 @@ const (
 )
 
 // TestLong_Explore finds the bug of the sample shipper, shrinks its path, and explores the repaired program. It takes
-// about 5 minutes.
+// about 10 minutes.
 func TestLong_Explore(t *testing.T) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.UFFD)
 	ctx, out := t.Context(), t.TempDir()
