@@ -167,7 +167,7 @@ func noEnvironment(t *trial) {
 // what Slurm enforces.
 func fullMemory(t *trial) {
 	const line = `../image sh -ec 'head -c 1048576 /dev/urandom >/tmp/seed
-for i in $(seq 220); do echo $i; cat /tmp/seed; done | tee /tmp/large | md5sum >/tmp/sum; echo waiting
+for i in $(seq 220); do echo $i; cat /tmp/seed; done >/tmp/large; md5sum </tmp/large >/tmp/sum; echo waiting
 until [ -e go ]; do sleep 1; done; md5sum </tmp/large | cmp - /tmp/sum; echo same >result'`
 	t.writeImage()
 	t.alice("mkdir full")
