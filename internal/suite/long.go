@@ -8,6 +8,8 @@ import (
 	"os"
 	"strings"
 	"time"
+
+	"fermata/protocol/mustrun"
 )
 
 func (t tree) testNamed(all []part, patterns []string, out io.Writer) error {
@@ -76,8 +78,8 @@ func (t tree) runAndRecord(p part, out io.Writer) (string, error) {
 		return "", err
 	}
 	err := before
-	if tiers := os.Getenv("FERMATA_MUST_RUN"); tiers != "offered" && tiers != "all" {
-		err = fmt.Errorf("FERMATA_MUST_RUN=%s lets it skip some of its cases", tiers)
+	if tiers := os.Getenv(mustrun.Env); tiers != "offered" && tiers != "all" {
+		err = fmt.Errorf("%s=%s lets it skip some of its cases", mustrun.Env, tiers)
 	}
 	if err == nil {
 		_, err = t.commitWithFilesOf(p, commit)
