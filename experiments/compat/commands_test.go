@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"cmp"
 	"fmt"
 	"os/exec"
 	"regexp"
@@ -12,8 +13,9 @@ import (
 var (
 	// flagLine matches a flag in the help: its letter, its name, and the placeholder of its value.
 	flagLine = regexp.MustCompile(`(?m)^  (?:(-\w), |    )(--[\w-]+)( \S)?`)
-	// exitStatus and variable match the entries of two tables in the help of the program or its topics.
-	exitStatus = regexp.MustCompile(`(?m)(?:^|  ) +(\d+)  +(?:the command was )?([a-z-]+)`)
+	// exitStatus and variable match the entries of two tables in the help of the program or its topics. Some
+	// statuses have only a description, whose words may change, and no name.
+	exitStatus = regexp.MustCompile(`(?m)(?:^|  ) +(\d+)  +(?:(?:the command was )?([a-z-]+)(?:  |$))?`)
 	variable   = regexp.MustCompile(`FERMATA_[A-Z_]+`)
 )
 
@@ -94,7 +96,7 @@ func (f facts) addHelp(command []string, help string) {
 
 func (f facts) addTables(help string) {
 	for _, status := range exitStatus.FindAllStringSubmatch(help, -1) {
-		f[fmt.Sprintf("status %s is %s", status[1], status[2])] = true
+		f[fmt.Sprintf("status %s is %s", status[1], cmp.Or(status[2], "listed"))] = true
 	}
 	for _, name := range variable.FindAllString(help, -1) {
 		f["fermata reads "+name] = true
