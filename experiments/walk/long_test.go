@@ -55,9 +55,8 @@ func TestLong_Walk9(t *testing.T) { walkFrom(t, 25) }
 // TestLong_Walk10 takes about 9 minutes.
 func TestLong_Walk10(t *testing.T) { walkFrom(t, 28) }
 
-// TestLong_WalkKernelNetwork has more patience, because its containers boot slowly beside the guests of the other
-// seeds. It takes about 9 minutes.
-func TestLong_WalkKernelNetwork(t *testing.T) { walkFrom(t, 34, "-with", "kernel-net", "-slow", "4") }
+// TestLong_WalkKernelNetwork takes about 9 minutes.
+func TestLong_WalkKernelNetwork(t *testing.T) { walkFrom(t, 34, "-with", "kernel-net") }
 
 // TestLong_RepeatedWork calls ordinary checkpoints final ones, which the walk must notice. It takes about 1 minute.
 func TestLong_RepeatedWork(t *testing.T) {

@@ -223,14 +223,15 @@ func (a *act) pick(choices ...string) string { return plan.Prefer(a.rand, a.wish
 
 // await repeats attempt until it succeeds or finds something. If patience ends first, that is a finding of this kind.
 func (w *walker) await(ctx context.Context, kind model.Kind, attempt func() error) error {
-	end := time.Now().Add(w.patience())
+	limit := w.patienceFor(kind)
+	end := time.Now().Add(limit)
 	return wait.Backoff(ctx, 20*time.Millisecond, time.Duration(w.Slow)*250*time.Millisecond, func() (bool, error) {
 		late, err := time.Now().After(end), attempt()
 		if _, found := errors.AsType[*model.Finding](err); found || err == nil {
 			return true, err
 		}
 		if late {
-			return true, kind.Found("after %s: %v", w.patience(), err)
+			return true, kind.Found("after %s: %v", limit, err)
 		}
 		return false, nil
 	})

@@ -102,6 +102,15 @@ func (w *walker) lease() time.Duration { return time.Duration(w.Slow) * 3 * time
 // patience limits the wait for anything that must happen.
 func (w *walker) patience() time.Duration { return time.Duration(w.Slow) * time.Minute }
 
+// patienceFor is the wait before a finding of this kind. A container is silent while it boots Linux, which can take
+// ten times as long beside the guests of other seeds as alone.
+func (w *walker) patienceFor(kind model.Kind) time.Duration {
+	if kind == model.SilentGuest && w.Settings.Container {
+		return 3 * w.patience()
+	}
+	return w.patience()
+}
+
 // Walk walks in a process that rig.Isolated has started, and writes all that it does to log. The error is a
 // *model.Finding if Fermata is to blame.
 func Walk(ctx context.Context, cfg Config, log io.Writer) (tally.Tally, error) {
