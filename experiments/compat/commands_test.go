@@ -19,8 +19,6 @@ var (
 	variable   = regexp.MustCompile(`FERMATA_[A-Z_]+`)
 )
 
-func TestCommands_AreKept(t *testing.T) { against(t, releases[:1], checkCommands) }
-
 func checkCommands(t *testing.T, release string) {
 	needHistory(t)
 	old, current := binaryOf(t, release), currentBinary(t)

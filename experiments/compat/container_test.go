@@ -50,8 +50,6 @@ func readTree(t *testing.T, dir string) map[string]string {
 
 // Checkpoints name the files of the cache, and a job that cannot reach its registry has nothing else. During an
 // upgrade, both versions use one cache.
-func TestContainerCache_IsShared(t *testing.T) { against(t, withContainers[:1], checkCache) }
-
 func checkCache(t *testing.T, commit string) {
 	needHistory(t, mustrun.Containers)
 	old, current := binaryOf(t, commit), currentBinary(t)

@@ -8,9 +8,7 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-// TestRelease_RestartsADrainedCheckpoint gives the agents of a site tiers, and then takes the site back to the release.
-func TestRelease_RestartsADrainedCheckpoint(t *testing.T) { against(t, releases[:1], checkDrain) }
-
+// checkDrain gives the agents of a site tiers, and then takes the site back to the release.
 func checkDrain(t *testing.T, release string) {
 	needHistory(t, mustrun.QEMU, mustrun.NetNS, mustrun.UFFD)
 	old, current := binaryOf(t, release), currentBinary(t)

@@ -16,8 +16,6 @@ import (
 	"fermata/protocol/mustrun"
 )
 
-func TestSettings_KeysAreKept(t *testing.T) { against(t, releases[:1], checkKeys) }
-
 func checkKeys(t *testing.T, release string) {
 	needHistory(t)
 	keys := func(dir string) facts {
@@ -103,8 +101,6 @@ func checkSpecifications(t *testing.T, release string) {
 }
 
 // A campaign that is resumed after an upgrade must draw the same plans.
-func TestCampaigns_KeepTheirPlans(t *testing.T) { against(t, releases[:1], checkPlans) }
-
 func checkPlans(t *testing.T, release string) {
 	needHistory(t)
 	type checked struct {

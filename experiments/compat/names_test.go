@@ -17,8 +17,6 @@ import (
 	"golang.org/x/exp/apidiff"
 )
 
-func TestGoNames_AreKept(t *testing.T) { against(t, releases[:1], checkGoNames) }
-
 func checkGoNames(t *testing.T, release string) {
 	needHistory(t)
 	for _, broken := range brokenNames(publicPackages(t, sourceOf(t, release)), publicPackages(t, top)) {

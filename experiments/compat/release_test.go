@@ -28,6 +28,17 @@ func against(t *testing.T, commits []string, check func(t *testing.T, release st
 	}
 }
 
+// TestLong_LastRelease makes the checks that compile the last release. CI runs it for every commit. It takes about 2
+// minutes.
+func TestLong_LastRelease(t *testing.T) {
+	for name, check := range map[string]func(*testing.T, string){
+		"names": checkGoNames, "commands": checkCommands, "keys": checkKeys, "drain": checkDrain, "plans": checkPlans,
+		"cache": checkCache,
+	} {
+		t.Run(name, func(t *testing.T) { against(t, releases[:1], check) })
+	}
+}
+
 // TestLong_EarlierReleases makes the checks that compile a release for those before the last. It takes about 10
 // minutes.
 func TestLong_EarlierReleases(t *testing.T) {

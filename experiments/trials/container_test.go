@@ -79,7 +79,8 @@ func (r *rig) wantOf(guests, line string, status int, pattern string) {
 	}
 }
 
-func TestContainer_IsAnOrdinaryGuest(t *testing.T) {
+// TestLong_Container_IsAnOrdinaryGuest takes about 2 minutes.
+func TestLong_Container_IsAnOrdinaryGuest(t *testing.T) {
 	r := newContainerRig(t, 2)
 	image := r.writeImage("old")
 	r.must(nil, "up", "-f", r.writeForAll("cluster.yaml", fmt.Appendf(nil, `{name: trial, guests: [{
