@@ -118,7 +118,7 @@ WITH_QEMU = experiments/qemunewer/with-newer-qemu $(QEMU_RELEASE)
 .PHONY: test-qemu
 test-qemu: ready-for-qemu ## run the driver's tests and the random walk with a current QEMU
 	$(WITH_QEMU) env $(TEST) -tags failpoints ./vmm/...
-	$(WITH_QEMU) $(GO) run ./experiments/walk -steps 100 -seeds 3
+	$(WITH_QEMU) $(GO) run ./experiments/walk -steps 100 -seeds 3 -slow 2
 
 .PHONY: race
 race: ## run the quick tests under the race detector
