@@ -5,7 +5,7 @@
 // the exported Go names, the gRPC descriptors, the commands with their flags, and the keys of files. They take a
 // site from the last release to this version, and back. Long tests do that with running guests, one daemon at a time,
 // and compare exit statuses and JSON fields on the way. They also continue the jobs and campaigns that a release has
-// begun. Only they compile other releases than the last.
+// begun. Only long tests compile a release.
 //
 // The directory testdata has repositories that earlier releases have written. Never rewrite one.
 // After a release, put it first in releases, and empty newPublic. If it has a new format, add a row to kept, and run:
