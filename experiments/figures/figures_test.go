@@ -124,3 +124,11 @@ func TestFill_RefusesWhatItCannotFill(t *testing.T) {
 		}
 	}
 }
+
+func TestNumber_RoundsNegativeOnesAlike(t *testing.T) {
+	for v, want := range map[float64]string{-403.62: "-404", -400: "-400", -1234.4: "-1,234", -2.86: "-2.9"} {
+		if got := number(v); got != want {
+			t.Errorf("%v is written as %s, want %s", v, got, want)
+		}
+	}
+}

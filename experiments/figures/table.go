@@ -172,6 +172,8 @@ func sum(paths ...string) cell {
 // number formats v with at least two significant digits, and with separators of thousands.
 func number(v float64) string {
 	switch {
+	case v < 0:
+		return "-" + number(-v)
 	case v == math.Trunc(v) || v >= 9.95:
 		digits := strconv.FormatFloat(v, 'f', 0, 64)
 		for i := len(digits) - 3; i > 0; i -= 3 {
