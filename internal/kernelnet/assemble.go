@@ -123,11 +123,8 @@ const filterPriority = 47
 // atomically.
 func (p *program) attach(h *netlink.Handle, device netlink.Link, hook, handle uint32) error {
 	index := device.Attrs().Index
-	err := h.QdiscAdd(&netlink.Clsact{QdiscAttrs: netlink.QdiscAttrs{
-		LinkIndex: index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT,
-	}})
-	if err != nil && !errors.Is(err, unix.EEXIST) {
-		return fmt.Errorf("add the qdisc clsact to %s: %w", device.Attrs().Name, err)
+	if err := addHooks(h, device); err != nil {
+		return err
 	}
 	loaded, err := p.load(ebpf.SchedCLS)
 	if err != nil {
@@ -140,6 +137,17 @@ func (p *program) attach(h *netlink.Handle, device netlink.Link, hook, handle ui
 	})
 	if err := errors.Join(err, loaded.Close()); err != nil {
 		return fmt.Errorf("add a BPF filter to %s: %w", device.Attrs().Name, err)
+	}
+	return nil
+}
+
+// addHooks leaves a device alone that has them.
+func addHooks(h *netlink.Handle, device netlink.Link) error {
+	err := h.QdiscAdd(&netlink.Clsact{QdiscAttrs: netlink.QdiscAttrs{
+		LinkIndex: device.Attrs().Index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT,
+	}})
+	if err != nil && !errors.Is(err, unix.EEXIST) {
+		return fmt.Errorf("add the qdisc clsact to %s: %w", device.Attrs().Name, err)
 	}
 	return nil
 }

@@ -39,6 +39,30 @@ const sluiceUntil field = 8
 // sluiceLease is how long a gate stays shut for a process that has died or hangs.
 const sluiceLease = time.Second
 
+// ReadyForSluice prepares a tap before its guest runs, so that NewSluice loses no packet. Linux drops all packets for a
+// device while it changes the length of its queue or adds a qdisc (dev_deactivate in net/sched/sch_generic.c).
+func ReadyForSluice(tap Tap) error {
+	space, err := SpaceOf(tap)
+	if err != nil {
+		return err
+	}
+	_, err = space.readyForSluice(tap)
+	return errors.Join(err, space.Close())
+}
+
+// readyForSluice returns the tap's device. It changes nothing if that is ready.
+func (s *Space) readyForSluice(tap Tap) (netlink.Link, error) {
+	card, err := s.device(tap[0])
+	if err != nil {
+		return nil, err
+	}
+	const spare = 64 // Linux frees the places of a tap in batches (linux/ptr_ring.h)
+	if err := s.netlink.LinkSetTxQLen(card, max(card.Attrs().TxQLen, Depth+spare)); err != nil {
+		return nil, fmt.Errorf("make room for a plug and all held packets: %w", err)
+	}
+	return card, addHooks(s.netlink, card)
+}
+
 // NewSluice gives a tap with one queue an open sluice, in place of an earlier one. It does not keep the tap.
 func NewSluice(tap Tap) (_ *Sluice, err error) {
 	space, err := SpaceOf(tap)
@@ -46,13 +70,9 @@ func NewSluice(tap Tap) (_ *Sluice, err error) {
 		return nil, err
 	}
 	defer space.Close()
-	card, err := space.device(tap[0])
+	card, err := space.readyForSluice(tap)
 	if err != nil {
 		return nil, err
-	}
-	const spare = 64 // Linux frees the places of a tap in batches (linux/ptr_ring.h)
-	if err := space.netlink.LinkSetTxQLen(card, max(card.Attrs().TxQLen, Depth+spare)); err != nil {
-		return nil, fmt.Errorf("make room for a plug and all held packets: %w", err)
 	}
 	slots, err := newSlots(1)
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 	"fermata/internal/offload"
 	"fermata/internal/rawfd"
 	"fermata/protocol/mustrun"
+	"fermata/protocol/wait"
 )
 
 // bridged are two taps on a Linux bridge. The receiver has a sluice.
@@ -28,7 +29,20 @@ type bridged struct {
 	sent             uint32
 }
 
-func newBridged(t *testing.T) (b *bridged) {
+func newBridged(t *testing.T) *bridged {
+	b := newBridgedTaps(t)
+	b.addSluice()
+	return b
+}
+
+func (b *bridged) addSluice() {
+	var err error
+	b.Sluice, err = kernelnet.NewSluice(b.receiver)
+	must(b.t, err)
+	b.t.Cleanup(func() { _ = b.Close() })
+}
+
+func newBridgedTaps(t *testing.T) (b *bridged) {
 	mustrun.Need(t, mustrun.NetNS)
 	space, err := kernelnet.NewSpace()
 	must(t, err)
@@ -38,9 +52,7 @@ func newBridged(t *testing.T) (b *bridged) {
 		must(t, err)
 	}
 	b.shell("ip link add br0 up type bridge mcast_snooping 0; for t in 0 1; do ip link set guest$t master br0 up; done")
-	b.Sluice, err = kernelnet.NewSluice(b.receiver)
-	must(t, err)
-	t.Cleanup(func() { _ = errors.Join(b.Close(), b.sender.Close(), b.receiver.Close(), space.Close()) })
+	t.Cleanup(func() { _ = errors.Join(b.sender.Close(), b.receiver.Close(), space.Close()) })
 	must(t, b.receiver[0].SetReadDeadline(time.Now().Add(time.Minute)))
 	return b
 }
@@ -112,6 +124,24 @@ func TestSluice_PutsAPlugBeforeAllFramesAndKeepsTheirOrder(t *testing.T) {
 		b.open()
 		outside.Wait()
 		b.want(first, b.sent, 0)
+	}
+}
+
+func TestNewSluice_LosesNothingAtATapThatIsReady(t *testing.T) {
+	for range 5 {
+		b := newBridgedTaps(t)
+		must(t, kernelnet.ReadyForSluice(b.receiver))
+		busy, end := context.WithCancel(t.Context())
+		var outside sync.WaitGroup
+		outside.Go(func() {
+			for b.sent < kernelnet.Depth && wait.For(busy, 20*time.Microsecond) == nil {
+				b.send(1)
+			}
+		})
+		b.addSluice()
+		end()
+		outside.Wait()
+		b.want(0, b.sent, 0)
 	}
 }
 

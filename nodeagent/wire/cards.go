@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 
+	"fermata/internal/kernelnet"
 	"fermata/nodeagent/fabric"
 	"fermata/nodeagent/fabric/port"
 	"fermata/nodeagent/guest"
@@ -48,6 +49,7 @@ func (n Networks) MakeCards(g *guest.Guest, machine qemu.Config) (cards []qemu.N
 			if err != nil {
 				return cards, fmt.Errorf("card %s: %w", spec.Name, err)
 			}
+			_ = kernelnet.ReadyForSluice(kernelnet.Tap{tap}) // each checkpoint tries again, and reports a failure
 			card.File = tap
 			cards = append(cards, card)
 			continue
