@@ -49,6 +49,8 @@ type Checkpoint struct {
 	Final       bool // Cut is the span of a command which has reported that no guest ran after the cut
 
 	Pauses map[string]time.Duration // by guest, as the command has reported them
+
+	MayMissFrames []string // the guests whose cards on bridges may have lost frames, by its report
 }
 
 // Choice says who has chosen the checkpoint of a restore.

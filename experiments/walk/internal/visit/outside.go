@@ -2,6 +2,7 @@ package visit
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -18,7 +19,7 @@ func (a *Walk) outsideVisitor(key, more string) blueprint.Cluster {
 	return b
 }
 
-// Bridged saves and restores guests whose frames Fermata does not see. Only the restore may lose some.
+// Bridged saves and restores guests whose frames Fermata does not see. The restore may lose some.
 func Bridged(a *Walk) error {
 	b := a.outsideVisitor("bridge", "")
 	b.Queues = 0
@@ -27,14 +28,30 @@ func Bridged(a *Walk) error {
 		if err := InTurn(v.Question, barrier, coloured, v.Question, v.Question); err != nil {
 			return err
 		}
-		for _, p := range a.Turn.Probes { // the model will excuse the whole turn
-			if p.Cluster == v.Cluster && p.Answer != nil && p.Answer.Gap[0] != 0 {
-				return model.WrongFrames.Found("a checkpoint has lost a frame for guest %s on a bridge", p.Guest)
-			}
+		if err := v.judgeBridgedFrames(); err != nil { // the model will excuse the whole turn
+			return err
 		}
 		a.Turn.Lossy = true
 		return v.BackAndQuestion()
 	})
+}
+
+// judgeBridgedFrames accepts a lost frame only for a guest of which a checkpoint has reported that it may miss some.
+// On a busy machine, a card does not always drain in time; see "Cards on bridges" in PROTOCOL.md.
+func (a *Walk) judgeBridgedFrames() error {
+	for _, name := range a.Guests {
+		lost := slices.ContainsFunc(a.Turn.Probes, func(p model.Probe) bool {
+			return p.Cluster == a.Cluster && p.Guest == name && p.Answer != nil && p.Answer.Gap[0] != 0
+		})
+		reported := slices.ContainsFunc(a.Turn.Taken, func(c model.Checkpoint) bool {
+			return c.Cluster == a.Cluster && slices.Contains(c.MayMissFrames, name)
+		})
+		a.Saw("guests on bridges", fmt.Sprintf("lost-%t-reported-%t", lost, reported))
+		if lost && !reported {
+			return model.WrongFrames.Found("a checkpoint has silently lost a frame for guest %s on a bridge", name)
+		}
+	}
+	return nil
 }
 
 // Uplink listens outside a cluster. What its guests send after their newest checkpoint may arrive only if the policy

@@ -45,7 +45,7 @@ func (a *act) takeUnless(expected excuse.Reason, flags ...string) error {
 		t.Taken = append(t.Taken, model.Checkpoint{
 			ID: rep.ID, Cluster: a.cluster, Epoch: rep.Epoch, Cut: rep.span,
 			Transient: rep.Level == api.LevelTransient, Labelled: rep.Label != "", Final: rep.Final,
-			Pauses: rep.pauses(),
+			Pauses: rep.pauses(), MayMissFrames: rep.mayMissFrames(),
 		})
 	})
 	return a.judgeHooks(rep)
@@ -63,6 +63,22 @@ func (r report) pauses() map[string]time.Duration {
 		pauses[g.Name] = time.Duration(g.PauseMS * float64(time.Millisecond))
 	}
 	return pauses
+}
+
+// mayMissFrames returns the guests for which a checkpoint reports dropped packets, or a card that has not drained.
+func (r report) mayMissFrames() (names []string) {
+	var guests []struct {
+		Name      string
+		Undrained int `json:"undrained_nics"`
+		Dropped   int `json:"bypass_dropped"`
+	}
+	_ = json.Unmarshal(r.Guests, &guests) // a mere number says nothing
+	for _, g := range guests {
+		if g.Undrained+g.Dropped > 0 {
+			names = append(names, g.Name)
+		}
+	}
+	return names
 }
 
 // judgeHooks checks that the hooks of a checkpoint have succeeded, unless something has disturbed them.
