@@ -41,39 +41,42 @@ func (a *act) takeUnless(expected excuse.Reason, flags ...string) error {
 	if rep.ReferredBytes >= len(a.guests)*content.FixedFiles*content.FixedBytes { // as much as a container's own files
 		a.saw("checkpoints taken", "with references")
 	}
+	guests := rep.guests()
 	a.note(func(t *turn) {
 		t.Taken = append(t.Taken, model.Checkpoint{
 			ID: rep.ID, Cluster: a.cluster, Epoch: rep.Epoch, Cut: rep.span,
 			Transient: rep.Level == api.LevelTransient, Labelled: rep.Label != "", Final: rep.Final,
-			Pauses: rep.pauses(), MayMissFrames: rep.mayMissFrames(),
+			Pauses: guests.pauses(), MayMissFrames: guests.mayMissFrames(),
 		})
 	})
 	return a.judgeHooks(rep)
 }
 
-// pauses returns for how long a checkpoint says that it has paused each guest.
-func (r report) pauses() map[string]time.Duration {
-	var guests []struct {
-		Name    string
-		PauseMS float64 `json:"pause_ms"`
-	}
-	_ = json.Unmarshal(r.Guests, &guests) // a mere number says nothing
+// guestReports is what a checkpoint says of each guest.
+type guestReports []struct {
+	Name      string
+	PauseMS   float64 `json:"pause_ms"`
+	Undrained int     `json:"undrained_nics"`
+	Dropped   int     `json:"bypass_dropped"`
+}
+
+func (r report) guests() (all guestReports) {
+	_ = json.Unmarshal(r.Guests, &all) // a mere number says nothing
+	return all
+}
+
+// pauses returns for how long each guest was paused.
+func (all guestReports) pauses() map[string]time.Duration {
 	pauses := map[string]time.Duration{}
-	for _, g := range guests {
+	for _, g := range all {
 		pauses[g.Name] = time.Duration(g.PauseMS * float64(time.Millisecond))
 	}
 	return pauses
 }
 
-// mayMissFrames returns the guests for which a checkpoint reports dropped packets, or a card that has not drained.
-func (r report) mayMissFrames() (names []string) {
-	var guests []struct {
-		Name      string
-		Undrained int `json:"undrained_nics"`
-		Dropped   int `json:"bypass_dropped"`
-	}
-	_ = json.Unmarshal(r.Guests, &guests) // a mere number says nothing
-	for _, g := range guests {
+// mayMissFrames returns the guests with dropped packets, or with a card that has not drained.
+func (all guestReports) mayMissFrames() (names []string) {
+	for _, g := range all {
 		if g.Undrained+g.Dropped > 0 {
 			names = append(names, g.Name)
 		}
