@@ -123,7 +123,7 @@ const filterPriority = 47
 // atomically.
 func (p *program) attach(h *netlink.Handle, device netlink.Link, hook, handle uint32) error {
 	index := device.Attrs().Index
-	if err := addHooks(h, device); err != nil {
+	if _, err := addHooks(h, device); err != nil {
 		return err
 	}
 	loaded, err := p.load(ebpf.SchedCLS)
@@ -142,12 +142,12 @@ func (p *program) attach(h *netlink.Handle, device netlink.Link, hook, handle ui
 }
 
 // addHooks leaves a device alone that has them.
-func addHooks(h *netlink.Handle, device netlink.Link) error {
+func addHooks(h *netlink.Handle, device netlink.Link) (added bool, _ error) {
 	err := h.QdiscAdd(&netlink.Clsact{QdiscAttrs: netlink.QdiscAttrs{
 		LinkIndex: device.Attrs().Index, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT,
 	}})
 	if err != nil && !errors.Is(err, unix.EEXIST) {
-		return fmt.Errorf("add the qdisc clsact to %s: %w", device.Attrs().Name, err)
+		return false, fmt.Errorf("add the qdisc clsact to %s: %w", device.Attrs().Name, err)
 	}
-	return nil
+	return err == nil, nil
 }

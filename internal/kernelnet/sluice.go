@@ -29,6 +29,7 @@ type Sluice struct {
 	slot slot
 	lost uint64
 	slow bool
+	late bool
 
 	endRenewals func() // nil while the gate is open
 }
@@ -46,21 +47,24 @@ func ReadyForSluice(tap Tap) error {
 	if err != nil {
 		return err
 	}
-	_, err = space.readyForSluice(tap)
+	_, _, err = space.readyForSluice(tap)
 	return errors.Join(err, space.Close())
 }
 
 // readyForSluice returns the tap's device. It changes nothing if that is ready.
-func (s *Space) readyForSluice(tap Tap) (netlink.Link, error) {
-	card, err := s.device(tap[0])
-	if err != nil {
-		return nil, err
+func (s *Space) readyForSluice(tap Tap) (card netlink.Link, changed bool, err error) {
+	if card, err = s.device(tap[0]); err != nil {
+		return nil, false, err
 	}
 	const spare = 64 // Linux frees the places of a tap in batches (linux/ptr_ring.h)
-	if err := s.netlink.LinkSetTxQLen(card, max(card.Attrs().TxQLen, Depth+spare)); err != nil {
-		return nil, fmt.Errorf("make room for a plug and all held packets: %w", err)
+	short := card.Attrs().TxQLen < Depth+spare
+	if short {
+		if err := s.netlink.LinkSetTxQLen(card, Depth+spare); err != nil {
+			return nil, false, fmt.Errorf("make room for a plug and all held packets: %w", err)
+		}
 	}
-	return card, addHooks(s.netlink, card)
+	added, err := addHooks(s.netlink, card)
+	return card, short || added, err
 }
 
 // NewSluice gives a tap with one queue an open sluice, in place of an earlier one. It does not keep the tap.
@@ -70,7 +74,7 @@ func NewSluice(tap Tap) (_ *Sluice, err error) {
 		return nil, err
 	}
 	defer space.Close()
-	card, err := space.readyForSluice(tap)
+	card, late, err := space.readyForSluice(tap)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +83,7 @@ func NewSluice(tap Tap) (_ *Sluice, err error) {
 		return nil, fmt.Errorf("make a BPF map: %w", err)
 	}
 	defer slots.Close() // the program and the mapping keep it
-	s := &Sluice{}
+	s := &Sluice{late: late}
 	if s.slot.table, err = mapTable(slots); err != nil {
 		return nil, err
 	}
@@ -100,6 +104,9 @@ func NewSluice(tap Tap) (_ *Sluice, err error) {
 	}
 	return s, nil
 }
+
+// CameLate reports whether NewSluice had to prepare the tap. Not every kernel counts the packets that this has cost.
+func (s *Sluice) CameLate() bool { return s.late }
 
 // divertedPriority stamps the packets that a sluice diverts.
 const divertedPriority = 0x02fe5e00

@@ -71,7 +71,7 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		cut := &guestCut{Guest: g, report: &api.GuestReport{Name: g.Spec.Name, Node: r.node.Host.Node}}
 		if cut.sluices, err = w.sluices.of(g); err != nil {
 			cut.report.BypassUncounted = true
-			r.node.Host.Log.Warn("a card on a bridge may lose a frame",
+			r.node.Host.Log.Warn("a card on a bridge may lose frames",
 				"cluster", g.Cluster, "guest", g.Spec.Name, "error", err)
 		}
 		s.guests = append(s.guests, cut)

@@ -30,7 +30,10 @@ func (c bridgedCard) withTap(use func(kernelnet.Tap) error) error {
 	return errors.Join(use(tap), kernelnet.Tap(tap).Close())
 }
 
+var errLateSluice = errors.New("a tap had to be prepared for checkpoints while its guest was running")
+
 // of returns the sluices of a guest, and makes those that it lacks. It leaves out a card that cannot get one.
+// An error means that the guest may lose frames which no counter shows.
 func (all sluices) of(g *guest.Guest) (own sluices, err error) {
 	own = sluices{}
 	for _, spec := range g.Spec.Nics {
@@ -38,10 +41,13 @@ func (all sluices) of(g *guest.Guest) (own sluices, err error) {
 		if spec.Bridge != "" && all[card] == nil {
 			err = errors.Join(err, card.withTap(func(tap kernelnet.Tap) error {
 				made, err := kernelnet.NewSluice(tap)
-				if err == nil {
-					all[card] = made
+				if err != nil {
+					return err
 				}
-				return err
+				if all[card] = made; made.CameLate() {
+					return errLateSluice
+				}
+				return nil
 			}))
 		}
 		if sluice := all[card]; sluice != nil {
