@@ -1,8 +1,10 @@
 package wire
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"slices"
 
@@ -20,7 +22,10 @@ import (
 // tapPattern is the name of TAP devices. The kernel replaces %d by the first free number.
 const tapPattern = "fermata%d"
 
-const defaultMTU = 1500
+const (
+	defaultMTU = 1500
+	largestMTU = 65521 // of a TAP device
+)
 
 // openTAP makes a TAP device on one of the node's bridges. The kernel removes the device when its last
 // descriptor is closed, so a killed process leaves none behind. If the cluster is fenced, the device
@@ -60,14 +65,22 @@ func (w *Wire) openTAP(rec journal.Cluster, bridge string, mtu uint32, headers b
 	if err != nil {
 		return nil, err
 	}
-	if mtu == 0 {
-		mtu = defaultMTU
-	}
-	err = errors.Join(netlink.LinkSetAlias(link, w.alias(rec)), netlink.LinkSetMTU(link, int(mtu)), netlink.LinkSetMaster(link, master))
+	err = errors.Join(netlink.LinkSetAlias(link, w.alias(rec)), joinBridge(link, master, cmp.Or(int(mtu), defaultMTU)))
 	if err == nil && rec.Fencing == fencing.Off {
 		err = netlink.LinkSetUp(link)
 	}
 	return f, err
+}
+
+// joinBridge must not disturb the node's own traffic. Unless they were set, a bridge takes the lowest address and the
+// smallest MTU of its ports (br_stp_recalculate_bridge_id and br_mtu_auto_adjust in net/bridge of the kernel).
+func joinBridge(tap, bridge netlink.Link, mtu int) error {
+	high := append(net.HardwareAddr{0xfe, 0xff}, tap.Attrs().HardwareAddr[2:]...)
+	mtu = max(mtu, min(bridge.Attrs().MTU, largestMTU))
+	if err := errors.Join(netlink.LinkSetHardwareAddr(tap, high), netlink.LinkSetMTU(tap, mtu)); err != nil {
+		return err
+	}
+	return netlink.LinkSetMaster(tap, bridge)
 }
 
 // Bridge returns the network device of a configured bridge.
