@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
@@ -56,6 +57,9 @@ func (s *Space) readyForSluice(tap Tap) (card netlink.Link, changed bool, err er
 	if card, err = s.device(tap[0]); err != nil {
 		return nil, false, err
 	}
+	if err := s.refuseIngressQdisc(card); err != nil {
+		return nil, false, err
+	}
 	const spare = 64 // Linux frees the places of a tap in batches (linux/ptr_ring.h)
 	short := card.Attrs().TxQLen < Depth+spare
 	if short {
@@ -65,6 +69,19 @@ func (s *Space) readyForSluice(tap Tap) (card netlink.Link, changed bool, err er
 	}
 	added, err := addHooks(s.netlink, card)
 	return card, short || added, err
+}
+
+// refuseIngressQdisc looks for the qdisc that takes the place of clsact. It would apply the sluice's program to the
+// frames that the guest sends.
+func (s *Space) refuseIngressQdisc(card netlink.Link) error {
+	qdiscs, err := s.netlink.QdiscList(card)
+	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+		return fmt.Errorf("list the qdiscs of %s: %w", card.Attrs().Name, err)
+	}
+	if slices.ContainsFunc(qdiscs, func(q netlink.Qdisc) bool { return q.Type() == "ingress" }) {
+		return fmt.Errorf("%s has the qdisc ingress; give it clsact instead", card.Attrs().Name)
+	}
+	return nil
 }
 
 // NewSluice gives a tap with one queue an open sluice, in place of an earlier one. It does not keep the tap.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"os/exec"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -142,6 +143,14 @@ func TestNewSluice_LosesNothingAtATapThatIsReady(t *testing.T) {
 		end()
 		outside.Wait()
 		b.want(0, b.sent, 0)
+	}
+}
+
+func TestNewSluice_RefusesATapWithTheQdiscIngress(t *testing.T) {
+	b := newBridgedTaps(t)
+	b.shell("tc qdisc add dev guest1 ingress")
+	if _, err := kernelnet.NewSluice(b.receiver); err == nil || !strings.Contains(err.Error(), "qdisc ingress") {
+		t.Errorf("got %v, want an error that names the qdisc", err)
 	}
 }
 
