@@ -25,10 +25,9 @@ func Bridged(a *Walk) error {
 	b.Queues = 0
 	return a.Visit(b, func(v *Walk) error {
 		barrier, coloured := func() error { return v.Take() }, func() error { return v.Take("--cut coloured") }
-		if err := InTurn(v.Question, barrier, coloured, v.Question, v.Question); err != nil {
-			return err
-		}
-		if err := v.judgeBridgedFrames(); err != nil { // the model will excuse the whole turn
+		// The model will excuse the whole turn, and the second report must not excuse the first checkpoint.
+		judge := func() error { return InTurn(v.Question, v.Question, v.judgeBridgedFrames) }
+		if err := InTurn(v.Question, barrier, judge, coloured, judge); err != nil {
 			return err
 		}
 		a.Turn.Lossy = true
