@@ -305,7 +305,7 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 		f.Add("dropped", plural.Count(dropped, "frame")+" at full taps during the checkpoint")
 	}
 	if len(c.OffFabric) > 0 {
-		f.Add("off fabric", strings.Join(c.OffFabric, ", ")+": frames in flight on networks unknown to Fermata are not recorded")
+		f.Add("off fabric", strings.Join(c.OffFabric, ", ")+": frames in flight on networks that bypass Fermata are not recorded")
 	}
 	for _, g := range c.Guests {
 		if g.ExcludedBytes > 0 {
