@@ -3,6 +3,7 @@ package member
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
@@ -30,7 +31,7 @@ func (c bridgedCard) withTap(use func(kernelnet.Tap) error) error {
 	return errors.Join(use(tap), kernelnet.Tap(tap).Close())
 }
 
-var errLateSluice = errors.New("a tap had to be prepared for checkpoints while its guest was running")
+var errLateSluice = errors.New("its tap needed a larger txqueuelen or the qdisc clsact while the guest was running")
 
 // of returns the sluices of a guest, and makes those that it lacks. It leaves out a card that cannot get one.
 // An error means that the guest may lose frames which no counter shows.
@@ -45,7 +46,7 @@ func (all sluices) of(g *guest.Guest) (own sluices, err error) {
 					return err
 				}
 				if all[card] = made; made.CameLate() {
-					return errLateSluice
+					return fmt.Errorf("card %s: %w", spec.Name, errLateSluice)
 				}
 				return nil
 			}))

@@ -65,8 +65,15 @@ func (w *Wire) openTAP(rec journal.Cluster, bridge string, mtu uint32, headers b
 	if err != nil {
 		return nil, err
 	}
-	err = errors.Join(netlink.LinkSetAlias(link, w.alias(rec)), joinBridge(link, master, cmp.Or(int(mtu), defaultMTU)))
-	if err == nil && rec.Fencing == fencing.Off {
+	mtu = cmp.Or(mtu, defaultMTU)
+	if err := errors.Join(netlink.LinkSetAlias(link, w.alias(rec)), joinBridge(link, master, int(mtu))); err != nil {
+		return nil, err
+	}
+	if joined, err := w.Bridge(bridge); err == nil && joined.Attrs().MTU < int(mtu) { // an empty one has grown
+		w.Host.Log.Warn("a network has a larger MTU than its bridge, so long frames may be lost",
+			"cluster", rec.Name, "bridge", bridge, "mtu", mtu, "bridge-mtu", joined.Attrs().MTU)
+	}
+	if rec.Fencing == fencing.Off {
 		err = netlink.LinkSetUp(link)
 	}
 	return f, err

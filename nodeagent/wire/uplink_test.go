@@ -3,8 +3,10 @@ package wire
 import (
 	"bytes"
 	"net"
+	"strings"
 	"testing"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/vishvananda/netlink"
 
 	"fermata/nodeagent/journal"
@@ -15,6 +17,8 @@ import (
 func TestOpenTAP_LeavesTheBridgeItsAddressAndMTU(t *testing.T) {
 	mustrun.Need(t, mustrun.NetNS)
 	w := &Wire{Config: Config{Host: newHost(t), Bridges: map[string]string{"san": "br0"}}}
+	var log strings.Builder
+	w.Host.Log = hclog.New(&hclog.LoggerOptions{Output: &log})
 	inNewNamespace(t, func() {
 		bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "br0"}}
 		must(t, netlink.LinkAdd(bridge))
@@ -28,7 +32,10 @@ func TestOpenTAP_LeavesTheBridgeItsAddressAndMTU(t *testing.T) {
 			after, err := w.Bridge("san")
 			must(t, err)
 			if got := after.Attrs(); got.MTU != card.MTU || !bytes.Equal(got.HardwareAddr, card.HardwareAddr) {
-				t.Errorf("a network with MTU %d gives the bridge MTU %d and the address %s", mtu, got.MTU, got.HardwareAddr)
+				t.Errorf("MTU %d gives the bridge MTU %d and the address %s", mtu, got.MTU, got.HardwareAddr)
+			}
+			if warned := strings.Contains(log.String(), "larger MTU"); warned != (int(mtu) > card.MTU) {
+				t.Errorf("after a network with MTU %d, the log is %q", mtu, &log)
 			}
 			must(t, tap.Close())
 		}
