@@ -316,5 +316,5 @@ nic_poll:
 
 digits:
 	.ascii	"0123456789abcdef"
-	.balign	4
+	.balign	4, 0	# versions of as choose different no-ops
 image_end:
