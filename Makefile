@@ -45,8 +45,9 @@ guests-for-%:
 	.ci/install $*
 	@$(MAKE) --no-print-directory guests
 
-# ready-for-PURPOSE builds the programs meanwhile.
+# ready-for-PURPOSE builds the programs meanwhile. Go needs certificates before it can download their modules.
 ready-for-%:
+	.ci/install modules
 	@$(MAKE) --no-print-directory -j 2 guests-for-$* build
 
 # What carries the frames of the next two targets: switch or kernel.
