@@ -4,6 +4,7 @@ import (
 	"errors"
 	"math"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
@@ -11,7 +12,8 @@ import (
 // ErrOverBudget means that a copy does not fit into the Budget.
 var ErrOverBudget = errors.New("memory budget of captures is used up")
 
-// Budget bounds the memory that all captures of a node take together, in bytes. Only Snapshot.Overdraw exceeds it.
+// Budget bounds the memory that all captures of a node take together, in bytes. Only Snapshot.Overdraw and
+// pool.popWhole exceed it.
 //
 // It keeps the slabs that are not in use, because the first write to a new page costs several times as much as
 // copying the page. Between rounds, the kernel may take their pages whenever it needs memory.
@@ -20,6 +22,8 @@ var ErrOverBudget = errors.New("memory budget of captures is used up")
 type Budget struct {
 	size    int64    // immutable
 	spiller *spiller // nil: nothing is spilled; see SpillTo
+
+	wholes atomic.Int64 // number of slabs in memory that chunks have; only these can be spilled
 
 	mu      sync.Mutex
 	free    int64      // negative while it is overdrawn; guarded by mu

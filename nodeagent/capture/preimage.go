@@ -126,7 +126,7 @@ func (p *pool) takeSlab(certain bool) *slab {
 	if !certain && p.budget.Free()+int64(len(p.spare)-1)*slabBytes < p.budget.guessFloor() {
 		return nil
 	}
-	bytes := p.pop(0)
+	bytes := p.popWhole(certain)
 	if bytes == nil {
 		return nil
 	}
@@ -137,6 +137,29 @@ func (p *pool) takeSlab(certain bool) *slab {
 	return s
 }
 
+// popWhole is pop for a chunk. If the budget is used up by memory that cannot be spilled, the node gets one slab more.
+// Otherwise writers would wait for the repository although the disk is idle.
+//
+// Preconditions: mu is held.
+func (p *pool) popWhole(certain bool) []byte {
+	b := p.budget
+	bytes := p.pop(0)
+	if bytes != nil {
+		b.wholes.Add(1)
+	} else if certain && b.Spills() && b.wholes.CompareAndSwap(0, 1) {
+		if bytes = p.pop(noFloor); bytes == nil {
+			b.wholes.Add(-1)
+		}
+	}
+	return bytes
+}
+
+// giveWhole undoes popWhole.
+func (p *pool) giveWhole(s *slab) {
+	p.budget.giveSlab(s.bytes)
+	p.budget.wholes.Add(-1)
+}
+
 // isOnLastSlab reports whether the pool has no slots, and memory for them only in one spare slab; see warm.
 func (p *pool) isOnLastSlab() bool {
 	p.mu.Lock()
@@ -144,11 +167,14 @@ func (p *pool) isOnLastSlab() bool {
 	return len(p.spare) == 1 && p.free == noSlot && p.budget.Free() < slabBytes
 }
 
-// putSlab frees a slab.
+// putSlab frees a slab. If it was the last one, no spill is under way that would admit the writers that wait.
 func (p *pool) putSlab(s *slab) {
 	p.mu.Lock()
-	defer p.mu.Unlock()
 	p.drop(s)
+	p.mu.Unlock()
+	if p.budget.wholes.Load() == 0 {
+		p.budget.spiller.noteBlocked()
+	}
 }
 
 // drop is putSlab for a caller that holds mu.
@@ -159,7 +185,7 @@ func (p *pool) drop(s *slab) {
 		return
 	}
 	if p.used -= slabBytes; !s.lent {
-		p.budget.giveSlab(s.bytes)
+		p.giveWhole(s)
 	}
 }
 
@@ -177,7 +203,7 @@ func (p *pool) takeBack(s *slab, piece *spill.Piece) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if s.lent = false; piece != nil || !p.wholes[s] {
-		p.budget.giveSlab(s.bytes)
+		p.giveWhole(s)
 	}
 	if piece != nil {
 		s.bytes, s.piece = nil, piece

@@ -36,7 +36,7 @@ func newSpilling(t *testing.T, slabs int64, change func(*spill.Config)) spilling
 	s.SpillTo(spill.New(cfg))
 	t.Cleanup(func() {
 		waittest.Until(t, longPatience, "memory and file to be given back", func() bool {
-			return s.Free() == s.size && s.file() == ""
+			return s.Free() == s.size && s.wholes.Load() == 0 && s.file() == ""
 		})
 	})
 	return s
@@ -77,6 +77,52 @@ func TestSpiller_LetsAWriterRewriteAllMemoryBeforeAnySweep(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// Slots can take it all during Overdraw, and so can the first slabs of many guests.
+func TestSpiller_GoesOnIfNothingInTheBudgetCanBeSpilled(t *testing.T) {
+	m := filledMemory(t)
+	m.budget = newSpilling(t, 2, asItIs).Budget
+	m.budget.take(m.budget.size)
+	defer m.budget.give(m.budget.size)
+	for round := range byte(2) {
+		check(t, m.checkpoint(nothing, func() { m.fill(0, ownPages, 2+round) }))
+		if s := m.stats(); s.PeakBytes != slabBytes {
+			t.Errorf("%+v, want one slab beyond the budget", s)
+		}
+	}
+}
+
+func TestSpiller_GivesAWaitingWriterTheSlabThatTheSweepFrees(t *testing.T) {
+	m := filledMemory(t)
+	m.budget = newSpilling(t, 2, asItIs).Budget
+	m.budget.take(m.budget.size)
+	defer m.budget.give(m.budget.size)
+	check(t, m.Arm(t.Context(), true))
+	c, err := m.Snapshot(longPatience, nil)
+	check(t, err)
+	defer func() { check(t, c.Close()) }()
+	src, err := c.Source("ram0")
+	check(t, err)
+	sweep := func(from, to int64) {
+		_, err := src.ReadAt(make([]byte, to-from), from)
+		check(t, err)
+	}
+	sweep(0, pageBytes) // so that the slab of this chunk stays in memory
+	m.fill(1, 1, 2)
+	var writer sync.WaitGroup
+	writer.Go(func() { m.fill(maxUnits, 1, 2) })
+	waittest.Until(t, longPatience, "the writer to wait", c.Urgent)
+	waittest.Until(t, longPatience, "the spiller to give up", func() bool {
+		s := m.budget.spiller
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.running == 0
+	})
+	sweep(pageBytes, chunkBytes)
+	if writer.Wait(); c.ended.Load() {
+		t.Error("the writer has waited until the cut was given up")
 	}
 }
 
