@@ -2,6 +2,7 @@ package guest
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -115,12 +116,19 @@ func (h *Host) MemoryPath(cluster, name string) string {
 
 // RemoveFiles removes a guest's directories if they exist.
 func (h *Host) RemoveFiles(cluster, name string) error {
-	for _, dir := range []string{h.Dir(cluster, name), h.MemoryPath(cluster, name)} {
-		if err := os.RemoveAll(dir); err != nil {
-			return fmt.Errorf("remove files of guest %s: %w", name, err)
-		}
+	if err := errors.Join(h.RemoveState(h.Dir(cluster, name)), os.RemoveAll(h.MemoryPath(cluster, name))); err != nil {
+		return fmt.Errorf("remove files of guest %s: %w", name, err)
 	}
 	return nil
+}
+
+// RemoveState is os.RemoveAll for a path below StateDir. It also works while that is unmounted or covered, when the
+// path alone would find nothing and succeed.
+func (h *Host) RemoveState(path string) error {
+	if below, err := filepath.Rel(h.StateDir, path); err == nil && h.Journal != nil {
+		_ = h.Journal.Dir().RemoveAll(below) // it refuses a site's symbolic links to other disks
+	}
+	return os.RemoveAll(path)
 }
 
 // Epochs returns, for each cluster, the newest epoch whose colour a guest on this node can have.

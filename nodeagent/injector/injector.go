@@ -16,7 +16,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -158,7 +157,7 @@ func (in *Injector) End(ctx context.Context, c *guest.Cluster, keep []string) (s
 			spoilt[name] = fmt.Errorf("its fault %s cannot be undone: %w", e.id, err)
 		})
 	}
-	if err := os.RemoveAll(l.dir); err != nil { // the next agent ignores the files of another incarnation
+	if err := in.Host.RemoveState(l.dir); err != nil { // the next agent ignores those of another incarnation
 		in.Host.Log.Warn("cannot remove the records of faults", "cluster", c.Name, "error", err)
 	}
 	return spoilt

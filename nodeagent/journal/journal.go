@@ -123,7 +123,8 @@ type Ending struct {
 //
 // Concurrency: safe for use by several goroutines.
 type Journal struct {
-	db *bbolt.DB
+	db  *bbolt.DB
+	dir *os.Root
 }
 
 // Open opens the journal in dir, and creates it if it does not exist. It returns ErrLocked if
@@ -155,8 +156,15 @@ func Open(dir string) (*Journal, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("prepare %s: %w", path, err), db.Close())
 	}
-	return &Journal{db: db}, nil
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	return &Journal{db: db, dir: root}, nil
 }
+
+// Dir returns the journal's directory, until Close. Like the journal, it works while its file system is unmounted.
+func (j *Journal) Dir() *os.Root { return j.dir }
 
 // reserved is the disk space that is reserved for the journal, in bytes. A guest or a round takes a
 // few KiB, and bbolt reuses pages.
@@ -174,7 +182,7 @@ func reserve(path string) {
 }
 
 // Close closes the journal, so that another process can open it.
-func (j *Journal) Close() error { return j.db.Close() }
+func (j *Journal) Close() error { return errors.Join(j.db.Close(), j.dir.Close()) }
 
 // PutCluster stores the record of a cluster durably.
 func (j *Journal) PutCluster(c Cluster) error {

@@ -292,7 +292,7 @@ func (w *Wire) listenFor(forward subnet.Forward) (*os.File, error) {
 func (w *Wire) forgetGateways(cluster string) error {
 	w.gateways.Lock()
 	defer w.gateways.Unlock()
-	return os.RemoveAll(w.gatewayDir(cluster))
+	return w.Host.RemoveState(w.gatewayDir(cluster))
 }
 
 // CardAddress returns the address that a gateway gives a card, or "".
