@@ -47,7 +47,7 @@ guests-for-%:
 
 # ready-for-PURPOSE builds the programs meanwhile. Go needs certificates before it can download their modules.
 ready-for-%:
-	.ci/install modules
+	@test -s /etc/ssl/certs/ca-certificates.crt || .ci/install $*
 	@$(MAKE) --no-print-directory -j 2 guests-for-$* build
 
 # What carries the frames of the next two targets: switch or kernel.
