@@ -61,6 +61,12 @@ type Settings struct {
 // HasDisks reports whether the guests write to any.
 func (s Settings) HasDisks() bool { return len(s.Disks) > 0 || s.Container }
 
+// FloodsAWaitingGuest reports whether a guest has to wait for slow storage, for lack of room for its old pages, while
+// its queue fills up. It then loses frames; see "Slow guests" in PROTOCOL.md.
+func (s Settings) FloodsAWaitingGuest() bool {
+	return s.Shape.Busy && s.Shape.MTU > 1500 && s.CaptureMiB < s.Guests*s.GuestMiB && (!s.Spill || s.SpillMiB > 0)
+}
+
 // InContainers returns the settings with containers as guests. These have about eight times the data, so the limits
 // grow with them. Logins need a gateway. Of the shape, their program knows nothing, and Linux uses up to two vCPUs.
 func (s Settings) InContainers(seed uint64) Settings {

@@ -2,7 +2,6 @@ package walker
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -41,47 +40,15 @@ func (a *act) takeUnless(expected excuse.Reason, flags ...string) error {
 	if rep.ReferredBytes >= len(a.guests)*content.FixedFiles*content.FixedBytes { // as much as a container's own files
 		a.saw("checkpoints taken", "with references")
 	}
-	guests := rep.guests()
+	guests := model.DecodeGuestReports(rep.Guests)
 	a.note(func(t *turn) {
 		t.Taken = append(t.Taken, model.Checkpoint{
 			ID: rep.ID, Cluster: a.cluster, Epoch: rep.Epoch, Cut: rep.span,
 			Transient: rep.Level == api.LevelTransient, Labelled: rep.Label != "", Final: rep.Final,
-			Pauses: guests.pauses(), MayMissFrames: guests.mayMissFrames(),
+			Pauses: guests.Pauses(), MayMissFrames: guests.MayMissFrames(),
 		})
 	})
 	return a.judgeHooks(rep)
-}
-
-// guestReports is what a checkpoint says of each guest.
-type guestReports []struct {
-	Name      string
-	PauseMS   float64 `json:"pause_ms"`
-	Undrained int     `json:"undrained_nics"`
-	Dropped   int     `json:"bypass_dropped"`
-}
-
-func (r report) guests() (all guestReports) {
-	_ = json.Unmarshal(r.Guests, &all) // a mere number says nothing
-	return all
-}
-
-// pauses returns for how long each guest was paused.
-func (all guestReports) pauses() map[string]time.Duration {
-	pauses := map[string]time.Duration{}
-	for _, g := range all {
-		pauses[g.Name] = time.Duration(g.PauseMS * float64(time.Millisecond))
-	}
-	return pauses
-}
-
-// mayMissFrames returns the guests with dropped packets, or with a card that has not drained.
-func (all guestReports) mayMissFrames() (names []string) {
-	for _, g := range all {
-		if g.Undrained+g.Dropped > 0 {
-			names = append(names, g.Name)
-		}
-	}
-	return names
 }
 
 // judgeHooks checks that the hooks of a checkpoint have succeeded, unless something has disturbed them.

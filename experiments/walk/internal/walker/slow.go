@@ -22,14 +22,17 @@ func (a *act) slowStorage() error {
 		return errSkipped
 	}
 	slow := a.busyNode()
-	h := a.newHold(slow)
-	if err := h.at(plan.Pick(a.rand, failpoint.AgentBeforePersist, failpoint.AgentAfterPersist)); err != nil {
+	h, point := a.newHold(slow), plan.Pick(a.rand, failpoint.AgentBeforePersist, failpoint.AgentAfterPersist)
+	if err := h.at(point); err != nil {
 		return err
 	}
 	if !a.awaitHold(h) {
 		return cmp.Or(h.release(), errSkipped)
 	}
 	a.log("  %s stores slowly", slow.Name)
+	if point == failpoint.AgentBeforePersist && a.first.traits&onFinal == 0 && a.Settings.FloodsAWaitingGuest() {
+		a.note(func(t *turn) { t.Lossy = true })
+	}
 	a.sleep(a.lease() / 3) // the others finish
 	name := a.pick("", "cancel", "cancel", "kill-coordinator", "kill-agent", "kill-agent", "kill-agent", "kill-agent")
 	if !slices.Contains(a.Without, name) {
