@@ -125,8 +125,8 @@ func (s *Space) openQueue(name string, flags uint16) (queue *os.File, err error)
 // NewTap makes the tap for a guest's card. It is down until the card is attached.
 func (s *Space) NewTap(queues int) (Tap, error) { return s.newTap("guest%d", queues) }
 
-// largestMTU is that of a tap. Guests learn the network's from their cards, so taps need not refuse any frame.
-const largestMTU = 65535 - ethernetHeader
+// LargestMTU is that of a tap. Guests learn the network's from their cards, so taps need not refuse any frame.
+const LargestMTU = 65535 - ethernetHeader
 
 func (s *Space) newTap(name string, queues int) (tap Tap, err error) {
 	defer func() {
@@ -149,7 +149,7 @@ func (s *Space) newTap(name string, queues int) (tap Tap, err error) {
 	if err != nil {
 		return tap, err
 	}
-	err = errors.Join(s.netlink.LinkSetTxQLen(device, Depth), s.netlink.LinkSetMTU(device, largestMTU),
+	err = errors.Join(s.netlink.LinkSetTxQLen(device, Depth), s.netlink.LinkSetMTU(device, LargestMTU),
 		s.dropQdisc(device))
 	if err != nil {
 		return tap, fmt.Errorf("set up tap %s: %w", name, err)

@@ -11,6 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"fermata/internal/kernelnet"
 	"fermata/nodeagent/fabric"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/journal"
@@ -22,10 +23,7 @@ import (
 // tapPattern is the name of TAP devices. The kernel replaces %d by the first free number.
 const tapPattern = "fermata%d"
 
-const (
-	defaultMTU = 1500
-	largestMTU = 65521 // of a TAP device
-)
+const defaultMTU = 1500
 
 // openTAP makes a TAP device on one of the node's bridges. The kernel removes the device when its last
 // descriptor is closed, so a killed process leaves none behind. If the cluster is fenced, the device
@@ -83,7 +81,7 @@ func (w *Wire) openTAP(rec journal.Cluster, bridge string, mtu uint32, headers b
 // smallest MTU of its ports (br_stp_recalculate_bridge_id and br_mtu_auto_adjust in net/bridge of the kernel).
 func joinBridge(tap, bridge netlink.Link, mtu int) error {
 	high := append(net.HardwareAddr{0xfe, 0xff}, tap.Attrs().HardwareAddr[2:]...)
-	mtu = max(mtu, min(bridge.Attrs().MTU, largestMTU))
+	mtu = max(mtu, min(bridge.Attrs().MTU, kernelnet.LargestMTU))
 	if err := errors.Join(netlink.LinkSetHardwareAddr(tap, high), netlink.LinkSetMTU(tap, mtu)); err != nil {
 		return err
 	}
