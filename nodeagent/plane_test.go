@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"fermata/nodeagent/dataplane"
 	"fermata/nodeagent/nodeagenttest"
 	"fermata/protocol/api"
+	"fermata/protocol/fault"
 	"fermata/vmm"
 )
 
@@ -161,3 +163,41 @@ func TestPlane_GuestsAreJoinedToItsSuccessor(t *testing.T) {
 		t.Errorf("epoch in the new data plane: %d, %v, want 2", s.Epoch, err)
 	}
 }
+
+// A data plane that has just replaced another knows nothing of the cut, and may not even have the cluster yet.
+func TestPlane_ReplacedInARoundAbortsIt(t *testing.T) {
+	for name, rejoined := range map[string]bool{"with the cluster": true, "without the cluster": false} {
+		t.Run(name, func(t *testing.T) {
+			b := newRig(t, 1)
+			pid := b.planeApart()
+			client := b.agent.wire.Plane.(*dataplane.Client)
+			b.agent.wire.Plane = unwatchedPlane{client}
+			prepare := &api.PrepareRoundRequest{Round: b.round(2), Nodes: []string{"n1"}, PauseBudgetMs: 60_000}
+			if _, err := b.agent.PrepareRound(t.Context(), prepare); err != nil {
+				t.Fatal(err)
+			}
+			if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
+				t.Fatal(err)
+			}
+			<-client.Lost()
+			err := client.Connect(t.Context())
+			if err == nil && rejoined {
+				err = b.agent.wire.JoinCluster(b.cluster, 2)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = b.agent.CutRound(t.Context(), &api.CutRoundRequest{Round: b.round(2)})
+			if fault.ClassOf(err) != fault.Aborted || !strings.Contains(err.Error(), "data plane has died") {
+				t.Errorf("the cut has ended with %v (%s), want an abort that names the cause", err, fault.ClassOf(err))
+			}
+			b.allRun()
+			b.finish(2, false)
+		})
+	}
+}
+
+// unwatchedPlane has all markers at once, as the only node of a round has. So no call is under way when it dies.
+type unwatchedPlane struct{ *dataplane.Client }
+
+func (unwatchedPlane) WaitMarkers(context.Context, string, uint64) error { return nil }

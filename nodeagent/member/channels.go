@@ -22,8 +22,9 @@ func (s *session) beginCut(others []string, marker func(node string), broken fun
 	if err := s.setFinishedAside(); err != nil {
 		return err
 	}
+	s.plane = s.node.Wire.Plane.Incarnation()
 	if err := s.node.Wire.Plane.BeginCut(s.cluster.Name, s.epoch, others, s.options.CutBudget()); err != nil {
-		return wire.Fault(err)
+		return s.planeFault(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	waited := make(chan struct{})
@@ -38,7 +39,7 @@ func (s *session) beginCut(others []string, marker func(node string), broken fun
 		switch {
 		case ctx.Err() != nil: // endCut was called
 		case err != nil:
-			broken(wire.Fault(err))
+			broken(s.planeFault(err))
 		default:
 			for _, node := range others {
 				marker(node)
@@ -46,6 +47,15 @@ func (s *session) beginCut(others []string, marker func(node string), broken fun
 		}
 	}()
 	return nil
+}
+
+// planeFault classifies an error of the data plane. A successor of the one that began the cut knows neither the cut nor
+// its gates, so its answers would look like defects of the agent.
+func (s *session) planeFault(err error) error {
+	if err != nil && s.plane != "" && s.plane != s.node.Wire.Plane.Incarnation() {
+		return fault.Wrap(fault.Aborted, err, "the data plane has died during this checkpoint")
+	}
+	return wire.Fault(err)
 }
 
 // sendMarkers sends the markers of a barrier cut, whose guests are not saved yet.
@@ -64,7 +74,7 @@ func (s *session) mark(ctx context.Context) error {
 		return err
 	}
 	if err := s.node.Wire.Plane.SendMarkers(ctx, s.cluster.Name, s.epoch); err != nil {
-		return wire.Fault(err)
+		return s.planeFault(err)
 	}
 	return failpoint.Inject(ctx, failpoint.AgentAfterMark)
 }
@@ -77,7 +87,7 @@ func (s savedSession) recordChannels(ctx context.Context) (next recordedSession,
 	}
 	if s.flushes {
 		if s.framesMissing, err = s.node.Wire.Plane.AwaitFlush(ctx, s.cluster.Name, s.epoch); err != nil {
-			return next, wire.Fault(err)
+			return next, s.planeFault(err)
 		}
 	}
 	for _, g := range s.guests {
@@ -90,7 +100,7 @@ func (s savedSession) recordChannels(ctx context.Context) (next recordedSession,
 	}
 	state, err := s.node.Wire.Plane.ChannelState(ctx, s.cluster.Name, s.epoch)
 	if err != nil {
-		return next, wire.Fault(err)
+		return next, s.planeFault(err)
 	}
 	for _, g := range s.guests {
 		for _, n := range g.NICs {

@@ -153,7 +153,7 @@ func (s *session) gate(ctx context.Context, g *guestCut) error {
 		g.times.begin(stepGate)
 		early, err := s.node.Wire.Plane.Gate(ctx, s.cluster.Name, g.Spec.Name, s.budget+watchdogSlack)
 		if err != nil {
-			return wire.Fault(err)
+			return s.planeFault(err)
 		}
 		g.times.begin(stepWait)
 		g.report.EarlyUs = uint64(early.Microseconds()) // how long frames of guests that were cut earlier have waited for this cut
@@ -209,7 +209,7 @@ func (s *session) drained(ctx context.Context, g *guestCut, undrained uint32, er
 	}
 	g.report.UndrainedNics = undrained
 	if err != nil {
-		return wire.Fault(err)
+		return s.planeFault(err)
 	}
 	return failpoint.Inject(ctx, failpoint.AgentAfterDrain)
 }
@@ -240,7 +240,7 @@ func (s *session) stop(ctx context.Context, g *guestCut) error {
 	}
 	if len(g.NICs) > 0 {
 		if err := s.node.Wire.Plane.PassCut(ctx, s.cluster.Name, s.epoch, g.Spec.Name); err != nil {
-			return wire.Fault(err)
+			return s.planeFault(err)
 		}
 	}
 	g.times.begin(s.between)

@@ -3,8 +3,6 @@ package member
 import (
 	"context"
 	"sync"
-
-	"fermata/nodeagent/wire"
 )
 
 // The gates of guests that stay remain closed. Behind an open gate, the fabric would take a paused guest for one that
@@ -20,7 +18,7 @@ func (s *session) keepGate(ctx context.Context, g *guestCut) error {
 		return nil
 	}
 	_, err := s.node.Wire.Plane.Gate(context.WithoutCancel(ctx), s.cluster.Name, g.Spec.Name, stayGate)
-	return wire.Fault(err)
+	return s.planeFault(err)
 }
 
 // keepGates renews the gates of all guests for each value of renewals, until endGates is called.
