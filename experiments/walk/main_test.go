@@ -8,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"fermata/experiments/labrun"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/plan"
 	"fermata/experiments/walk/internal/rig"
@@ -56,7 +55,7 @@ func TestWalk(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, f := range r.Failures {
-		t.Errorf("%s\n%s", f.Repeat, labrun.Tail(filepath.Join(f.Logs, logName)))
+		t.Error(f.Repeat)
 	}
 	if r.Moves < enough {
 		t.Errorf("the walk has taken %d steps, want at least %d", r.Moves, enough)

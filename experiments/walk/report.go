@@ -59,6 +59,7 @@ func (r report) print(w io.Writer) {
 		}
 		fmt.Fprintf(w, "  seed %d, after %d steps, at %.0f s: %s\n    logs: %s\n    repeat: %s\n",
 			f.Seed, f.Steps, f.Seconds, f.Text, f.Logs, f.Repeat)
+		printLogEnds(w, f.Logs)
 	}
 	fmt.Fprintf(w, "\n%d steps, %d seeds, %.0f s, %d failures\n", r.Moves, r.Seeds, r.Seconds, len(r.Failures))
 }
