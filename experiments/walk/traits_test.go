@@ -93,3 +93,25 @@ func TestLong_WalkTinyCapture(t *testing.T) {
 		t.Fatalf("found %v, %v", out.Finding, err)
 	}
 }
+
+// TestLong_WalkFullDisk pauses one guest for seconds while the other sends to it, which may cost frames but nothing
+// else. It takes about 1 minute.
+func TestLong_WalkFullDisk(t *testing.T) {
+	cfg := prepared(t).Config
+	cfg.Settings = plan.Settings{
+		Nodes: []plan.Memory{plan.Shared, plan.Shared}, CaptureMiB: 64, Compression: "s2", Guests: 2, GuestMiB: 16,
+		Disks: []plan.Disk{plan.Empty}, Shape: guest.Shape{Busy: true, MTU: 65520},
+	}
+	cfg.Script = []plan.Move{
+		{Step: "checkpoint", Seed: 0}, // then the guests write to their disks
+		{Step: "state-full", Seed: 6}, // on one node, for longer than a lease
+		{Step: "checkpoint"}, {Step: "rollback"},
+	}
+	out, err := walkSeed(t.Context(), cfg, t.Output())
+	if err != nil || out.Finding != nil {
+		t.Fatalf("found %v, %v", out.Finding, err)
+	}
+	if out.Tally.Seen["guests that waited for storage"]["lost-frames"] == 0 {
+		t.Error("no queue has overflowed")
+	}
+}

@@ -55,6 +55,7 @@ const (
 	Holds   Effects = 1 << iota // it keeps guests standing
 	Foils                       // it foils a rescue that has the time
 	Lingers                     // for some seconds after it, commands may be aborted or get no answer
+	Starves                     // it lets guests wait for storage, and they take no frames meanwhile
 )
 
 // disturbance says what some steps may do to the other steps of their move.
@@ -97,6 +98,9 @@ var disturbances = []disturbance{
 	{"state-absent", Holds | Foils | Lingers, Either(bare, Gone)},
 	{"base-outage", Holds | Foils | Lingers, Either(Gone, Exits(StatusMismatch), Mentions(`base\.raw|base image`))},
 	{"mds-freeze mds-kill evict", Holds | Foils | Lingers, Either(silent, bare, Mentions("repository"))},
+
+	{"state-full state-absent base-outage inject-disk spill-fails kill-filler", Starves, Either()},
+	{"repo-absent mds-freeze mds-kill evict", Starves, Either()}, // for memory and disks that are still arriving
 }
 
 // Steps returns the names that the table has.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strconv"
 	"time"
 
@@ -35,7 +34,7 @@ func (h *Host) supervise(ctx context.Context) {
 }
 
 func (h *Host) runDaemon(ctx context.Context) error {
-	log, err := os.OpenFile(filepath.Join(h.rig.cfg.Dir, h.Name+".log"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	log, err := os.OpenFile(h.logPath(), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}

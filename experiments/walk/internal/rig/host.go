@@ -25,6 +25,7 @@ type Host struct {
 	since   atomic.Int64 // when the daemon was started, in nanoseconds since 1970; 0: it does not run
 	crash   atomic.Pointer[error]
 	daemon  atomic.Pointer[os.Process] // the latest
+	logRead int64                      // bytes of the log that Overflowed has seen
 }
 
 const cableScript = `ip link add "$1" up mtu 9050 master hub type veth peer name eth0 mtu 9050 netns "$0"

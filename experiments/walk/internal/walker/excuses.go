@@ -1,6 +1,7 @@
 package walker
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -38,6 +39,20 @@ func (w *walker) allowStandFor(step string, begun time.Time) {
 	if excuse.Holds.Of(step) {
 		w.allowStand(model.Leave{Span: model.Span{From: begun}, Apart: true}, more)
 	}
+}
+
+// excuseOverflow lets the turn lose frames if a fault has kept guests waiting for storage, and a node says that it has
+// given up on one; see "Slow guests" in PROTOCOL.md. It then returns an error, so that the turn ends with a new stamp.
+func (w *walker) excuseOverflow() error {
+	if overflowed, err := w.rig.Overflowed(); err != nil || !overflowed {
+		return err
+	}
+	if w.log("  a node has dropped frames for a guest that took none"); !w.turn.starved {
+		return nil
+	}
+	w.turn.Lossy = true
+	w.saw("guests that waited for storage", "lost-frames")
+	return errors.New("a queue has overflowed")
 }
 
 func (w *walker) pauseBudget() time.Duration { return w.patience() / 4 }

@@ -188,6 +188,9 @@ func (w *walker) perform(ctx context.Context, cluster string, all []step, seed u
 			w.allowStandFor(step.name, prepared)
 		}
 	}
+	if excuse.Starves.Of(s.steps...) {
+		w.note(func(t *turn) { t.starved = true })
+	}
 	if excuse.Lingers.Of(s.steps...) {
 		w.disturbed = time.Now()
 	}

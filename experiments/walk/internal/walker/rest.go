@@ -33,6 +33,9 @@ func (w *walker) restAfter(ctx context.Context, work guest.Work) error {
 			w.log("  %v", err)
 			return err
 		}
+		if err := w.excuseOverflow(); err != nil {
+			return err
+		}
 		probed := w.clusters
 		if err := w.look(ctx); err != nil {
 			return err

@@ -80,6 +80,7 @@ type walker struct {
 type turn struct {
 	model.Turn
 	mayFall  bool     // guests may have ended
+	starved  bool     // guests may have waited for storage
 	injected bool     // faults may be active
 	cordoned []string // nodes
 	lost     []string // nodes whose leases have expired
