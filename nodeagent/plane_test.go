@@ -166,30 +166,34 @@ func TestPlane_GuestsAreJoinedToItsSuccessor(t *testing.T) {
 
 // A data plane that has just replaced another knows nothing of the cut, and may not even have the cluster yet.
 func TestPlane_ReplacedInARoundAbortsIt(t *testing.T) {
-	for name, rejoined := range map[string]bool{"with the cluster": true, "without the cluster": false} {
-		t.Run(name, func(t *testing.T) {
+	for _, order := range []string{"prepare replace rejoin cut", "prepare replace cut", "replace prepare"} {
+		t.Run(order, func(t *testing.T) {
 			b := newRig(t, 1)
 			pid := b.planeApart()
 			client := b.agent.wire.Plane.(*dataplane.Client)
 			b.agent.wire.Plane = unwatchedPlane{client}
-			prepare := &api.PrepareRoundRequest{Round: b.round(2), Nodes: []string{"n1"}, PauseBudgetMs: 60_000}
-			if _, err := b.agent.PrepareRound(t.Context(), prepare); err != nil {
-				t.Fatal(err)
+			var err error
+			for step := range strings.FieldsSeq(order) {
+				if err != nil {
+					t.Fatal(err)
+				}
+				switch step {
+				case "prepare":
+					req := &api.PrepareRoundRequest{Round: b.round(2), Nodes: []string{"n1"}, PauseBudgetMs: 60_000}
+					_, err = b.agent.PrepareRound(t.Context(), req)
+				case "replace":
+					if err = syscall.Kill(pid, syscall.SIGKILL); err == nil {
+						<-client.Lost()
+						err = client.Connect(t.Context())
+					}
+				case "rejoin":
+					err = b.agent.wire.JoinCluster(b.cluster, 2)
+				case "cut":
+					_, err = b.agent.CutRound(t.Context(), &api.CutRoundRequest{Round: b.round(2)})
+				}
 			}
-			if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
-				t.Fatal(err)
-			}
-			<-client.Lost()
-			err := client.Connect(t.Context())
-			if err == nil && rejoined {
-				err = b.agent.wire.JoinCluster(b.cluster, 2)
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			_, err = b.agent.CutRound(t.Context(), &api.CutRoundRequest{Round: b.round(2)})
 			if fault.ClassOf(err) != fault.Aborted || !strings.Contains(err.Error(), "data plane has died") {
-				t.Errorf("the cut has ended with %v (%s), want an abort that names the cause", err, fault.ClassOf(err))
+				t.Errorf("the round has ended with %v (%s), want an abort that names the cause", err, fault.ClassOf(err))
 			}
 			b.allRun()
 			b.finish(2, false)

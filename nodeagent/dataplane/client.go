@@ -121,6 +121,9 @@ func (a *clientSession) take(ctx context.Context) (*conn, error) {
 	}
 	a.mu.Unlock()
 	c, _, err := hello(ctx, a.socket, a.token, Settings{})
+	if isGone(err) { // before the session has noticed it
+		return nil, fmt.Errorf("%w (%w)", errGone(), err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("connect to the node's data plane: %w", err)
 	}

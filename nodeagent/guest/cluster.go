@@ -19,7 +19,7 @@ type Cluster struct {
 	Name string // immutable
 
 	// Wired is the incarnation of the data plane that the guests are connected to. Only the holder
-	// of the cluster's turn may access it.
+	// of the cluster's turn may read it, or call SetWired. Others use WiredTo.
 	Wired string
 
 	Call timeline.Latest // span of the coordinator's latest call in a round
@@ -34,6 +34,20 @@ type Cluster struct {
 	state  clusterState      // only apply changes it; guarded by mu
 	rounds Rounds            // the member of a created or active cluster; guarded by mu
 	final  round.Epoch       // see EndedAt; guarded by mu
+}
+
+// SetWired changes Wired.
+func (c *Cluster) SetWired(incarnation string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.Wired = incarnation
+}
+
+// WiredTo returns Wired.
+func (c *Cluster) WiredTo() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.Wired
 }
 
 // Rounds is the cluster's member in checkpoint rounds. Package member implements it.

@@ -91,13 +91,13 @@ func (in *Injector) Begin(ctx context.Context, req *api.BeginFaultRequest) (*api
 	}
 	e := l.newEntry(req, arrived)
 	if err := e.plan(ctx, req); err != nil {
-		return nil, err
+		return nil, in.Wire.Blame(c.Wired, err)
 	}
 	if req.GetCheckOnly() {
 		return &api.FaultState{Id: e.id}, nil
 	}
 	if err := e.begin(ctx, req); err != nil {
-		return nil, err
+		return nil, in.Wire.Blame(c.Wired, err)
 	}
 	leave() // other faults must not wait
 	e.awaitLater(ctx)

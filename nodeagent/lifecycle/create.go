@@ -41,13 +41,14 @@ func (k *Keeper) Create(ctx context.Context, req *api.CreateGuestsRequest, repor
 		return err
 	}
 	defer k.Lazy.Yield()()
+	plane := k.Wire.Plane.Incarnation()
 	err = k.create(ctx, req, report)
 	if errors.Is(err, unix.ENOSPC) { // Check counts the space of unused base images as free
 		if freed, _ := k.Bases.Evict(0, storedBases(req)); freed > 0 {
-			return k.create(ctx, req, report)
+			err = k.create(ctx, req, report)
 		}
 	}
-	return err
+	return k.Wire.Blame(plane, err)
 }
 
 func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, report func(*api.CreateGuestsUpdate) error) (err error) {

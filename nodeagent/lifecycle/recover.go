@@ -61,7 +61,7 @@ func (k *Keeper) Recover(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		c.Wired = k.Wire.Plane.Incarnation()
+		c.SetWired(k.Wire.Plane.Incarnation())
 		if known[c.Name], err = k.Wire.RejoinCluster(c, epochs[c.Name]); err != nil {
 			return err
 		}

@@ -39,7 +39,7 @@ func (k *Keeper) Release(ctx context.Context, req *api.ReleaseGuestsRequest) err
 	// Before the release is journalled, because Rewire injects recorded frames only into clusters
 	// that are not released.
 	if err := k.Wire.Rewire(c); err != nil {
-		return err
+		return k.Wire.Blame(c.Wired, err)
 	}
 	if err := failpoint.Inject(ctx, failpoint.AgentBeforeRelease); err != nil {
 		return err

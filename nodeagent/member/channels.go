@@ -22,7 +22,6 @@ func (s *session) beginCut(others []string, marker func(node string), broken fun
 	if err := s.setFinishedAside(); err != nil {
 		return err
 	}
-	s.plane = s.node.Wire.Plane.Incarnation()
 	if err := s.node.Wire.Plane.BeginCut(s.cluster.Name, s.epoch, others, s.options.CutBudget()); err != nil {
 		return s.planeFault(err)
 	}
@@ -49,14 +48,8 @@ func (s *session) beginCut(others []string, marker func(node string), broken fun
 	return nil
 }
 
-// planeFault classifies an error of the data plane. A successor of the one that began the cut knows neither the cut nor
-// its gates, so its answers would look like defects of the agent.
-func (s *session) planeFault(err error) error {
-	if err != nil && s.plane != "" && s.plane != s.node.Wire.Plane.Incarnation() {
-		return fault.Wrap(fault.Aborted, err, "the data plane has died during this checkpoint")
-	}
-	return wire.Fault(err)
-}
+// planeFault classifies an error of the data plane.
+func (s *session) planeFault(err error) error { return s.node.Wire.Blame(s.plane, wire.Fault(err)) }
 
 // sendMarkers sends the markers of a barrier cut, whose guests are not saved yet.
 func (s stoppedSession) sendMarkers(ctx context.Context) (markedSession, error) {

@@ -47,7 +47,7 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 	s := &session{
 		node: r.node, cluster: r.cluster, epoch: uint64(a.Round.Epoch), storedBases: w.storedBases,
 		options: a.Options, budget: a.Options.PauseBudget, pages: stored, endCut: func() {}, between: stepOther,
-		disks: &w.disks,
+		disks: &w.disks, plane: r.cluster.WiredTo(),
 		arrival: arrival{
 			final: a.Options.LastChance || a.Options.Stay > 0, missing: r.node.Lazy.MissingBytes,
 			report: func(done, total uint64) {
@@ -143,7 +143,7 @@ func (w *worker) prepare(workerCtx, ctx context.Context, a round.Action) (next p
 		}
 	}
 	if err := w.leaveOutLost(a); err != nil {
-		return next, err
+		return next, s.planeFault(err)
 	}
 	err = s.beginCut(others,
 		func(node string) {

@@ -69,5 +69,3 @@ func (p *waitingPlane) WaitMarkers(ctx context.Context, _ string, _ uint64) erro
 	p.waited = true
 	return ctx.Err()
 }
-
-func (*waitingPlane) Incarnation() string { return "first" }

@@ -40,7 +40,7 @@ type session struct {
 	pages   *pages.Round
 	scratch int64  // disk space reserved for the guests' disks, in bytes
 	endCut  func() // ends the cut in the data plane, if one has begun
-	plane   string // incarnation of the data plane that has the cut
+	plane   string // incarnation of the data plane that had the guests when the round began
 	between step   // step to which time between other steps counts: stepChannels in a barrier cut, else stepOther
 	guests  []*guestCut
 	arrival arrival

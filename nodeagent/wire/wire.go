@@ -182,7 +182,7 @@ func (w *Wire) Rewire(c *guest.Cluster) error {
 	if err := errors.Join(append(errs, w.ConnectCluster(c))...); err != nil {
 		return err
 	}
-	c.Wired = incarnation
+	c.SetWired(incarnation)
 	w.Host.Log.Info("joined guests to the new data plane", "cluster", c.Name, "incarnation", incarnation)
 	return nil
 }
@@ -203,7 +203,7 @@ func (w *Wire) JoinCluster(c *guest.Cluster, epoch uint64) error {
 	if err := w.LeaveCluster(c); err != nil {
 		return err
 	}
-	c.Wired = w.Plane.Incarnation()
+	c.SetWired(w.Plane.Incarnation())
 	rec := c.Record()
 	if err := w.Plane.ContinueCluster(c.Name, rec.Epoch, epoch); err != nil {
 		return err
