@@ -100,7 +100,7 @@ var disturbances = []disturbance{
 	{"mds-freeze mds-kill evict", Holds | Foils | Lingers, Either(silent, bare, Mentions("repository"))},
 
 	{"state-full state-absent base-outage inject-disk spill-fails kill-filler", Starves, Either()},
-	{"repo-absent mds-freeze mds-kill evict", Starves, Either()}, // for memory and disks that are still arriving
+	{"repo-absent mds-freeze mds-kill evict", Starves, Either()}, // for lazy data, or for room for their old pages
 }
 
 // Steps returns the names that the table has.

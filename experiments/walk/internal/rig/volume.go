@@ -1,6 +1,7 @@
 package rig
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -117,4 +118,22 @@ func (h *Host) FilesOf(prefix string, volumes ...Volume) (files []string) {
 	return slices.DeleteFunc(files, func(f string) bool {
 		return !strings.Contains(f, prefix) || strings.Contains(f, "/touched/")
 	})
+}
+
+// StoredFileWith returns a file of the repository or of a tier that contains these bytes, or "".
+func (r *Rig) StoredFileWith(wanted []byte) (string, error) {
+	files := r.Head.Files(Repository)
+	for _, n := range r.Nodes {
+		files = append(files, n.Files(Tier)...)
+	}
+	for _, file := range files {
+		data, err := os.ReadFile(file)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return "", err
+		}
+		if bytes.Contains(data, wanted) {
+			return file, nil
+		}
+	}
+	return "", nil
 }

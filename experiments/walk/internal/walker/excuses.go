@@ -41,6 +41,12 @@ func (w *walker) allowStandFor(step string, begun time.Time) {
 	}
 }
 
+// noteStarved notes that guests may wait for storage. With the transport kernel, a busy neighbour then fills the tap,
+// which drops frames without a word in the log.
+func (w *walker) noteStarved() {
+	w.note(func(t *turn) { t.starved, t.Lossy = true, t.Lossy || w.Settings.Queues > 0 && w.Settings.Shape.Busy })
+}
+
 // excuseOverflow lets the turn lose frames if a fault has kept guests waiting for storage, and a node says that it has
 // given up on one; see "Slow guests" in PROTOCOL.md. It then returns an error, so that the turn ends with a new stamp.
 func (w *walker) excuseOverflow() error {

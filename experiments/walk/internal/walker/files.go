@@ -1,9 +1,7 @@
 package walker
 
 import (
-	"bytes"
 	"errors"
-	"io/fs"
 	"os"
 	"slices"
 	"time"
@@ -56,18 +54,9 @@ func (w *walker) seekSecret() error {
 	if !w.Settings.Shape.Excluded {
 		return nil
 	}
-	files := w.rig.Head.Files(rig.Repository)
-	for _, n := range w.rig.Nodes {
-		files = append(files, n.Files(rig.Tier)...)
+	file, err := w.rig.StoredFileWith(guest.Secret())
+	if file != "" {
+		return model.WrongData.Found("%s contains excluded memory", file)
 	}
-	for _, file := range files {
-		data, err := os.ReadFile(file)
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		if bytes.Contains(data, guest.Secret()) {
-			return model.WrongData.Found("%s contains excluded memory", file)
-		}
-	}
-	return nil
+	return err
 }

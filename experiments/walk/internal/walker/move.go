@@ -188,8 +188,10 @@ func (w *walker) perform(ctx context.Context, cluster string, all []step, seed u
 			w.allowStandFor(step.name, prepared)
 		}
 	}
-	if excuse.Starves.Of(s.steps...) {
-		w.note(func(t *turn) { t.starved = true })
+	for i, name := range s.steps { // those beyond all have come from blame
+		if excuse.Starves.Of(name) && (i >= len(all) || !errors.Is(errs[i], errSkipped)) {
+			w.noteStarved()
+		}
 	}
 	if excuse.Lingers.Of(s.steps...) {
 		w.disturbed = time.Now()

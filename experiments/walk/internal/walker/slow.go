@@ -31,7 +31,7 @@ func (a *act) slowStorage() error {
 	}
 	a.log("  %s stores slowly", slow.Name)
 	if point == failpoint.AgentBeforePersist && a.first.traits&onFinal == 0 && a.Settings.FloodsAWaitingGuest() {
-		a.note(func(t *turn) { t.starved = true })
+		a.noteStarved()
 	}
 	a.sleep(a.lease() / 3) // the others finish
 	name := a.pick("", "cancel", "cancel", "kill-coordinator", "kill-agent", "kill-agent", "kill-agent", "kill-agent")
