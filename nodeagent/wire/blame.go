@@ -10,7 +10,8 @@ import (
 // Blame names the cause if work has failed because the data plane with this incarnation has died. A successor knows
 // nothing of its clusters, cuts and gates, so its answers look like defects of the agent. Other errors pass unchanged.
 func (w *Wire) Blame(incarnation string, err error) error {
-	if fault.ClassOf(err) != fault.Internal && !errors.Is(err, fabric.ErrUnknownCluster) {
+	refused := errors.Is(err, fabric.ErrUnknownCluster) || errors.Is(err, fabric.ErrStale)
+	if fault.ClassOf(err) != fault.Internal && !refused {
 		return err
 	}
 	if errors.Is(err, fabric.ErrClosed) || incarnation != "" && incarnation != w.Plane.Incarnation() {

@@ -21,6 +21,7 @@ func TestBlame_OnlyForWhatADeathExplains(t *testing.T) {
 		want  fault.Class
 	}{
 		{"first", nil, fault.None},
+		{"first", fault.Wrap(fault.Stale, fabric.ErrStale, ""), fault.Aborted},
 		{"first", fabric.ErrNotGated, fault.Aborted},
 		{"first", Fault(fabric.ErrUnknownCluster), fault.Aborted},
 		{"first", fault.New(fault.NotFound, "no such image"), fault.NotFound},
