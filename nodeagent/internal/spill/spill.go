@@ -120,7 +120,7 @@ func (d *Disk) failed(err error) {
 	d.mu.Unlock()
 	if news {
 		d.cfg.Log.Warn("cannot spill old contents of memory, so guests may wait for the repository; "+
-			"free some space in state_dir, or raise spill_mib or capture_mib", "dir", d.cfg.Dir, "error", err)
+			"check that spill_dir exists and has room, or raise spill_mib or capture_mib", "dir", d.cfg.Dir, "error", err)
 	}
 }
 
