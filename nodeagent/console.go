@@ -133,7 +133,13 @@ func nextKept(f *os.File, offset int64) (int64, error) {
 // a guest must not fill the file system that holds the journal. While no agent is running, the data
 // plane trims the consoles.
 func (a *Agent) trimConsoles(ctx context.Context) {
+	warned := false
 	_ = wait.Until(ctx, trimPoll, func() (bool, error) {
+		full := a.reserveForConsoles() // first, because the room counts against the limit
+		if full != nil && !warned {
+			a.log.Error("the output of consoles may be lost; free some space in state_dir", "error", full)
+		}
+		warned = full != nil
 		for _, c := range a.host.Clusters() {
 			// A guest that the agent cannot reach may still print.
 			for _, g := range c.All() {

@@ -1,0 +1,53 @@
+package nodeagent
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"fermata/imageio/vfs/mounttest"
+	"fermata/protocol/api"
+)
+
+func TestConsole_OutlastsAFullDisk(t *testing.T) {
+	b := newRig(t, 1)
+	b.agent.cfg.ConsoleBytes = defaultConsoleBytes
+	path := b.machines[0].ConsolePath()
+	if err := b.machines[0].Stop(t.Context()); err != nil { // so that it does not print anything itself
+		t.Fatal(err)
+	}
+	mounttest.Mount(t, "tmpfs", filepath.Dir(path), "size=2m")
+	out, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600) // as QEMU does
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer out.Close()
+	ctx, stop := context.WithCancel(t.Context())
+	stop() // after the first pass
+	b.agent.trimConsoles(ctx)
+	if err := os.WriteFile(path+".fill", make([]byte, 3<<20), 0o600); !errors.Is(err, unix.ENOSPC) {
+		t.Fatalf("the disk is not full: %v", err)
+	}
+
+	said := bytes.Repeat([]byte("a result\n"), 80_000)
+	if _, err := out.Write(said); err != nil {
+		t.Fatal(err)
+	}
+	if b.agent.reserveForConsoles() == nil {
+		t.Error("the agent has not noticed that the room runs out")
+	}
+	var got []byte
+	err = b.agent.ReadConsole(t.Context(), &api.ConsoleRequest{Cluster: "c", Guest: "g1"},
+		func(c *api.ConsoleChunk) error {
+			got = append(got, c.GetData()...)
+			return nil
+		})
+	if err != nil || !bytes.Equal(got, said) {
+		t.Errorf("the console has %d of %d bytes: %v", len(got), len(said), err)
+	}
+}
