@@ -34,8 +34,9 @@ The clocks of the guests continue from the time of the checkpoint. With
 time before any network traffic flows. This needs QEMU's guest agent
 (guest_agent: true in the specification). Without it, let chrony or phc2sys
 correct the clock in the guest. Monotonic clocks continue without a jump. There
-is one exception under TCG: after a rollback in place, the TSC of a vCPU jumps
-if that vCPU comes online or starts nested guests.
+are two exceptions. Under TCG, after a rollback in place, the TSC of a vCPU
+jumps if that vCPU comes online or starts nested guests. KVM may ignore a
+restored TSC that is within a second of the vCPU's present one.
 
 ` + vendorHelp + "\n\n" + memoryHelp + "\n\n" + loadingHelp,
 		Example: `  fermata restart demo

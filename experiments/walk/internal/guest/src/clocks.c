@@ -28,13 +28,22 @@ static u64 hpet(void) {
 	}
 }
 
+static u64 nanoseconds(volatile struct paravirtual *p, u64 ticks) {
+	ticks = p->shift < 0 ? ticks >> -p->shift : ticks << p->shift;
+	return (ticks >> 32) * p->factor + ((ticks & 0xffffffff) * p->factor >> 32);
+}
+
+/* KVM ignores a restored counter that is within a second of the one that the vCPU has (kvm_synchronize_tsc in
+   arch/x86/kvm/x86.c). That hits a guest that is little older than its new QEMU. */
+static int is_slack(volatile struct paravirtual *p, u64 back) {
+	return p->factor && back < leaps[COUNTER] && nanoseconds(p, back) < 1000000000;
+}
+
 /* Without KVM, it stays 0. */
 static u64 kvm(volatile struct paravirtual *p) {
 	for (;;) {
 		u32 version = p->version;
-		u64 ticks = counter() - p->counter;
-		ticks = p->shift < 0 ? ticks >> -p->shift : ticks << p->shift;
-		u64 now = p->nanoseconds + (ticks >> 32) * p->factor + ((ticks & 0xffffffff) * p->factor >> 32);
+		u64 now = p->nanoseconds + nanoseconds(p, counter() - p->counter);
 		if (version % 2 == 0 && version == p->version) return now;
 	}
 }
@@ -49,6 +58,7 @@ void clocks_start(u32 cpu) {
 /* The number of a wrong clock is ten times its processor, plus its kind. */
 void clocks_check(u32 cpu) {
 	u64 now[CLOCKS] = {[COUNTER] = counter(), [HPET] = cpu ? 0 : hpet(), [KVM] = kvm(&paravirtual[cpu])};
+	if (is_slack(&paravirtual[cpu], latest[cpu][COUNTER] - now[COUNTER])) latest[cpu][COUNTER] = now[COUNTER];
 	for (u32 i = 0; i < CLOCKS; i++) {
 		if (latest[cpu][i] && now[i] - latest[cpu][i] > leaps[i]) wrong("clock", 10 * cpu + i);
 		latest[cpu][i] = now[i];
