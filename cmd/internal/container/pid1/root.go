@@ -30,9 +30,8 @@ func enterImage(p plan.Plan) (*os.File, error) {
 		func() error { return loadModules(p.Modules) },
 		func() error { return mount(imageDisk, lower, p.FileSystem, unix.MS_RDONLY, "") },
 		func() error { return formatIfEmpty(changesDisk, plan.EmptyDisk) },
+		func() error { return mountChanges(changes) },
 		func() error { return os.Remove(plan.EmptyDisk) },
-		// The disk was zero, so its tables of inodes need no clearing.
-		func() error { return mount(changesDisk, changes, "ext4", unix.MS_NOATIME, "noinit_itable") },
 		func() error { return makeUpper(upper, work, lower) },
 		func() error {
 			options := "redirect_dir=on,xino=on,lowerdir=" + lower + ",upperdir=" + upper + ",workdir=" + work
