@@ -121,7 +121,8 @@ func (a *clientSession) take(ctx context.Context) (*conn, error) {
 	}
 	a.mu.Unlock()
 	c, _, err := hello(ctx, a.socket, a.token, Settings{})
-	if isGone(err) { // before the session has noticed it
+	// The session may not have noticed the death yet. A missing socket proves none, because state_dir may be away.
+	if isGone(err) && !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("%w (%w)", errGone(), err)
 	}
 	if err != nil {
