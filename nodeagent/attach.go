@@ -143,7 +143,10 @@ func (a *Agent) attachConsole(ctx context.Context, g *guest.Guest, stream attach
 		cancel(cmp.Or(err, io.EOF))
 	}()
 	req := &api.ConsoleRequest{Guest: g.Spec.GetName(), Offset: uint64(max(0, log.Size()-recentBytes)), Follow: true}
-	err = sendConsole(ctx, g, req, printed, func(c *api.ConsoleChunk) error {
+	err = a.sendConsole(ctx, g, req, printed, func(c *api.ConsoleChunk) error {
+		if len(c.GetData()) == 0 {
+			return nil
+		}
 		return stream.Send(&api.AttachReply{Data: c.GetData()})
 	})
 	if cause := context.Cause(ctx); cause != nil {

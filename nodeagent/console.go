@@ -1,6 +1,7 @@
 package nodeagent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"fermata/nodeagent/dataplane"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/consolelog"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
@@ -39,11 +41,14 @@ func (a *Agent) ReadConsole(ctx context.Context, req *api.ConsoleRequest, send f
 	if err != nil {
 		return err
 	}
-	return sendConsole(ctx, g, req, nil, send)
+	return a.sendConsole(ctx, g, req, nil, send)
 }
 
 // sendConsole does the work of ReadConsole. printed, which may be nil, announces new output.
-func sendConsole(ctx context.Context, g *guest.Guest, req *api.ConsoleRequest, printed <-chan struct{}, send func(*api.ConsoleChunk) error) error {
+func (a *Agent) sendConsole(
+	ctx context.Context, g *guest.Guest, req *api.ConsoleRequest, printed <-chan struct{},
+	send func(*api.ConsoleChunk) error,
+) error {
 	if g.Machine.ConsolePath() == "" {
 		return fault.New(fault.Invalid, "guest %s was adopted; its console output goes where its owner has directed it", req.Guest)
 	}
@@ -64,31 +69,35 @@ func sendConsole(ctx context.Context, g *guest.Guest, req *api.ConsoleRequest, p
 		offset = max(offset, end-int64(req.Tail))
 	}
 	buf := make([]byte, maxChunk)
-	for ended, pause := false, consolePoll; ; {
+	for last, warned, pause := !req.Follow, false, consolePoll; ; {
 		n, at, err := readKept(f, buf, offset)
+		if last && n == 0 { // the disk may have filled up since trimConsoles has looked, which reports errors
+			_ = consolelog.Guard(f.Name(), a.cfg.ConsoleBytes)
+		}
+		incomplete, unknown := consolelog.Incomplete(f)
 		if g.Replaced() { // a rollback in place begins the same file anew
 			return nil
 		}
-		if n > 0 {
-			offset = at + int64(n)
-			if err := send(&api.ConsoleChunk{Data: buf[:n], Offset: uint64(at)}); err != nil {
+		if err := cmp.Or(unknown, err); err != nil && !errors.Is(err, io.EOF) {
+			return fmt.Errorf("read console of guest %s: %w", req.Guest, err)
+		}
+		if n > 0 || incomplete && !warned {
+			offset, warned = at+int64(n), incomplete
+			if err := send(&api.ConsoleChunk{Data: buf[:n], Offset: uint64(at), Incomplete: incomplete}); err != nil {
 				return err
 			}
 			continue
 		}
-		if err != nil && !errors.Is(err, io.EOF) {
-			return fmt.Errorf("read console of guest %s: %w", req.Guest, err)
-		}
-		if !req.Follow || ended {
+		if last {
 			return nil
 		}
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-g.Machine.Exited():
-			ended = true // its last output is still to be read
+			last = true // its last output is still to be read
 		case <-g.Over():
-			ended = true
+			last = true
 		case <-printed:
 			pause = time.Millisecond // QEMU logs output just after it has announced it
 		case <-time.After(pause):
@@ -135,17 +144,19 @@ func nextKept(f *os.File, offset int64) (int64, error) {
 func (a *Agent) trimConsoles(ctx context.Context) {
 	warned := false
 	_ = wait.Until(ctx, trimPoll, func() (bool, error) {
-		full := a.reserveForConsoles() // first, because the room counts against the limit
-		if full != nil && !warned {
-			a.log.Error("the output of consoles may be lost; free some space in state_dir", "error", full)
-		}
-		warned = full != nil
+		var failed error
 		for _, c := range a.host.Clusters() {
 			// A guest that the agent cannot reach may still print.
 			for _, g := range c.All() {
+				// First, because the reserve counts against the limit.
+				failed = cmp.Or(failed, consolelog.GuardFirst(g.Owner().Output(), a.cfg.ConsoleBytes))
 				a.trimConsole(g)
 			}
 		}
+		if failed != nil && !warned {
+			a.log.Error("the output of consoles may be lost; free some space in state_dir", "error", failed)
+		}
+		warned = failed != nil
 		return false, nil
 	})
 }

@@ -34,20 +34,28 @@ func TestConsole_OutlastsAFullDisk(t *testing.T) {
 		t.Fatalf("the disk is not full: %v", err)
 	}
 
-	said := bytes.Repeat([]byte("a result\n"), 80_000)
-	if _, err := out.Write(said); err != nil {
+	said := bytes.Repeat([]byte("a result\n"), 40_000)
+	want := func(from int, output []byte, incomplete bool) {
+		t.Helper()
+		var got []byte
+		warned := false
+		err := b.agent.ReadConsole(t.Context(), &api.ConsoleRequest{Cluster: "c", Guest: "g1", Offset: uint64(from)},
+			func(c *api.ConsoleChunk) error {
+				got, warned = append(got, c.GetData()...), c.GetIncomplete()
+				return nil
+			})
+		if err != nil || !bytes.Equal(got, output) || warned != incomplete {
+			t.Errorf("from %d: %d of %d bytes, incomplete: %t, %v", from, len(got), len(output), warned, err)
+		}
+	}
+	for i, incomplete := range []bool{false, true} {
+		if _, err := out.Write(said); err != nil {
+			t.Fatal(err)
+		}
+		want(i*len(said), said, incomplete)
+	}
+	if err := os.Remove(path + ".fill"); err != nil {
 		t.Fatal(err)
 	}
-	if b.agent.reserveForConsoles() == nil {
-		t.Error("the agent has not noticed that the room runs out")
-	}
-	var got []byte
-	err = b.agent.ReadConsole(t.Context(), &api.ConsoleRequest{Cluster: "c", Guest: "g1"},
-		func(c *api.ConsoleChunk) error {
-			got = append(got, c.GetData()...)
-			return nil
-		})
-	if err != nil || !bytes.Equal(got, said) {
-		t.Errorf("the console has %d of %d bytes: %v", len(got), len(said), err)
-	}
+	want(2*len(said), nil, true)
 }

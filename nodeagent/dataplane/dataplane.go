@@ -62,6 +62,6 @@ type Plane interface {
 // Process describes the process of a guest.
 type Process struct {
 	PID         int
-	Output      []string // append-only files to which the process and its guest print
+	Output      []string // append-only files to which the process and its guest print, the console first
 	OutputBytes int64    // disk space that each of these files may occupy
 }

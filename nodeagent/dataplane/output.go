@@ -7,21 +7,24 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"fermata/nodeagent/internal/consolelog"
 )
 
 // punchAlign is the unit in which file systems free space.
 const punchAlign = 4096
 
-// trimOutput limits the size of the guests' output files while no agent does it.
+// trimOutput limits the size of the guests' output files while no agent does it, and guards their consoles.
 func (s *Server) trimOutput() {
 	s.mu.Lock()
 	attended := s.session != nil
 	guests := slices.Collect(maps.Values(s.guests))
 	s.mu.Unlock()
-	if attended {
-		return
-	}
 	for _, p := range guests {
+		_ = consolelog.GuardFirst(p.output, p.outputBytes) // the agent, which may hang, does that too, and logs errors
+		if attended {
+			continue
+		}
 		for _, path := range p.output {
 			if err := Trim(path, p.outputBytes); err != nil && !errors.Is(err, os.ErrNotExist) {
 				s.log.Error("cannot trim the output of a guest", "error", err)
@@ -52,7 +55,8 @@ func Trim(path string, limit int64) error {
 	}
 	err = unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 0, end)
 	if errors.Is(err, unix.EOPNOTSUPP) {
-		return f.Truncate(0) // QEMU continues at offset 0, because it opened the file for appending
+		// QEMU continues at offset 0, because it opened the file for appending. So no offset reveals the gap.
+		return errors.Join(consolelog.Mark(f), f.Truncate(0))
 	}
 	if err != nil {
 		return &os.PathError{Op: "fallocate", Path: path, Err: err}

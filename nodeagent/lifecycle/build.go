@@ -14,6 +14,7 @@ import (
 	"fermata/imageio/extent"
 	"fermata/imageio/repository"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/consolelog"
 	"fermata/nodeagent/journal"
 	"fermata/nodeagent/storage"
 	"fermata/nodeagent/wire"
@@ -168,6 +169,9 @@ func (b *builder) launchIn(ctx context.Context, memDir string) (err error) {
 	g.Machine, b.launched = launched, launched
 	if err := k.joinJob(g); err != nil {
 		return err
+	}
+	if err := consolelog.Begin(launched.ConsolePath(), k.Wire.ConsoleBytes); err != nil {
+		return fmt.Errorf("prepare the console: %w", err)
 	}
 	if err := errors.Join(launched.Pin(ctx), explainSilence(g)); err != nil {
 		return err

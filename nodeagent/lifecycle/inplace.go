@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"sync"
 
@@ -13,6 +12,7 @@ import (
 
 	"fermata/nodeagent/filler"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/consolelog"
 	"fermata/nodeagent/internal/crew"
 	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/journal"
@@ -264,7 +264,8 @@ func (kept *keptGuest) putBack(ctx context.Context, b *builder) error {
 		g.Load.Memory = arrival
 	}
 	// As in a new QEMU, the console has only what this incarnation prints.
-	if err := errors.Join(wire.DropFrames(g, true), os.Truncate(g.Machine.ConsolePath(), 0)); err != nil {
+	err = errors.Join(wire.DropFrames(g, true), consolelog.Begin(g.Machine.ConsolePath(), k.Wire.ConsoleBytes))
+	if err != nil {
 		return err
 	}
 	g.NICs = wire.FabricCards(g.Spec)

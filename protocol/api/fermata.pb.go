@@ -4745,9 +4745,12 @@ func (x *ConsoleRequest) GetTail() uint32 {
 }
 
 type ConsoleChunk struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`      // at most 64 KiB
-	Offset        uint64                 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"` // position of the first byte from the beginning; output between two chunks was trimmed
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Data   []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`      // at most 64 KiB
+	Offset uint64                 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"` // position of the first byte from the beginning; output between two chunks was trimmed
+	// The node has had no room for this console, so output may be missing anywhere in it, without a jump in the offsets.
+	// All later chunks say so, too. The first that does may have no data.
+	Incomplete    bool `protobuf:"varint,3,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4794,6 +4797,13 @@ func (x *ConsoleChunk) GetOffset() uint64 {
 		return x.Offset
 	}
 	return 0
+}
+
+func (x *ConsoleChunk) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
 }
 
 type ScreenshotRequest struct {
@@ -14324,10 +14334,13 @@ const file_fermata_proto_rawDesc = "" +
 	"\x05guest\x18\x02 \x01(\tR\x05guest\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x16\n" +
 	"\x06follow\x18\x04 \x01(\bR\x06follow\x12\x12\n" +
-	"\x04tail\x18\x05 \x01(\rR\x04tail\":\n" +
+	"\x04tail\x18\x05 \x01(\rR\x04tail\"Z\n" +
 	"\fConsoleChunk\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x04R\x06offset\"C\n" +
+	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x03 \x01(\bR\n" +
+	"incomplete\"C\n" +
 	"\x11ScreenshotRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05guest\x18\x02 \x01(\tR\x05guest\"#\n" +

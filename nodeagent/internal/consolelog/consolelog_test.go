@@ -1,0 +1,116 @@
+package consolelog_test
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"fermata/imageio/vfs/mounttest"
+	"fermata/nodeagent/dataplane"
+	"fermata/nodeagent/internal/consolelog"
+	"fermata/protocol/fault"
+)
+
+const limit = 4 << 20
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// newLog returns a log on a small file system, opened as for QEMU. mkfs is empty for a tmpfs.
+func newLog(t *testing.T, mkfs string) *os.File {
+	t.Helper()
+	dir := t.TempDir() + "/disk"
+	mounttest.Mount(t, "tmpfs", dir, "size=16m")
+	if mkfs != "" {
+		script := `truncate -s 300M "$0.img" && ` + mkfs + ` -q "$0.img" && mount -o loop "$0.img" "$0"`
+		if said, err := exec.CommandContext(t.Context(), "sh", "-c", script, dir).CombinedOutput(); err != nil {
+			t.Skipf("this machine has no such file system: %s", said)
+		}
+		t.Cleanup(func() { must(t, mounttest.Unmount(dir)) })
+	}
+	log, err := os.OpenFile(dir+"/log", os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	must(t, err)
+	t.Cleanup(func() { must(t, log.Close()) })
+	must(t, consolelog.Begin(log.Name(), limit))
+	return log
+}
+
+// fill takes all free space, until free is called.
+func fill(t *testing.T, log *os.File) (free func()) {
+	t.Helper()
+	f, err := os.Create(log.Name() + ".fill")
+	must(t, err)
+	defer f.Close()
+	for _, piece := range []int{1 << 20, 1 << 10} {
+		for err = nil; err == nil; {
+			_, err = f.Write(make([]byte, piece))
+		}
+	}
+	if !errors.Is(err, unix.ENOSPC) {
+		t.Fatal(err)
+	}
+	return func() { must(t, os.Truncate(f.Name(), 0)) }
+}
+
+// marked is one look of the agent.
+func marked(t *testing.T, log *os.File) bool {
+	t.Helper()
+	if err := consolelog.Guard(log.Name(), limit); fault.ClassOf(err) != fault.NoSpace {
+		must(t, err)
+	}
+	must(t, dataplane.Trim(log.Name(), limit))
+	incomplete, err := consolelog.Incomplete(log)
+	must(t, err)
+	return incomplete
+}
+
+func TestGuard_MarksALogBeforeAWriteFails(t *testing.T) {
+	second := bytes.Repeat([]byte("0123456789"), 30_000)
+	for name, mkfs := range map[string]string{
+		"tmpfs": "", "ext4": "mkfs.ext4", "xfs": "mkfs.xfs", "ext3 without a reserve": "mkfs.ext3",
+	} {
+		t.Run(name, func(t *testing.T) {
+			log := newLog(t, mkfs)
+			for _, before := range []int{0, 20} { // the second log is trimmed
+				for range before {
+					if _, err := log.Write(second); err != nil || marked(t, log) {
+						t.Fatalf("the log is marked, or cannot grow, although there is space: %v", err)
+					}
+				}
+				free, seconds := fill(t, log), 0
+				for ; !marked(t, log); seconds++ {
+					_, err := log.Write(second)
+					must(t, err)
+				}
+				if seconds < 2 && !strings.Contains(name, "without") {
+					t.Errorf("the reserve has lasted for %d writes", seconds)
+				}
+				if free(); !marked(t, log) {
+					t.Error("free space has removed the mark")
+				}
+				if must(t, consolelog.Begin(log.Name(), limit)); marked(t, log) {
+					t.Error("a new log is marked")
+				}
+			}
+		})
+	}
+}
+
+func TestBegin_MarksALogThatGetsNoReserve(t *testing.T) {
+	log := newLog(t, "")
+	must(t, log.Truncate(0))
+	free := fill(t, log)
+	must(t, consolelog.Begin(log.Name(), limit))
+	if free(); !marked(t, log) {
+		t.Error("the log is not marked")
+	}
+}
