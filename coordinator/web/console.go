@@ -14,8 +14,8 @@ import (
 const consoleBytes = 64 << 10
 
 type consolePage struct {
-	Cluster, Guest, Text string
-	Shortened            bool
+	Cluster, Guest, Text  string
+	Shortened, Incomplete bool
 }
 
 func (s Site) console(ctx context.Context, form url.Values) (*api.BrowseReply, error) {
@@ -25,6 +25,7 @@ func (s Site) console(ctx context.Context, form url.Values) (*api.BrowseReply, e
 	err := s.Operator.Console(req, sink[api.ConsoleChunk]{ctx: ctx, receive: func(c *api.ConsoleChunk) {
 		end = append(end, c.GetData()...)
 		end = end[max(len(end)-consoleBytes, 0):] // an older agent sends everything
+		p.Incomplete = c.GetIncomplete()
 		p.Shortened = c.GetOffset()+uint64(len(c.GetData())) > uint64(len(end))
 	}})
 	if err != nil {

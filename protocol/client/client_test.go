@@ -101,6 +101,9 @@ func (*coordinator) StopCluster(*api.StopClusterRequest, grpc.ServerStreamingSer
 }
 
 func (*coordinator) Console(req *api.ConsoleRequest, stream grpc.ServerStreamingServer[api.ConsoleChunk]) error {
+	if req.GetGuest() == "cramped" {
+		return stream.Send(&api.ConsoleChunk{Data: []byte("a part"), Incomplete: true})
+	}
 	if req.GetGuest() != "g1" {
 		return fault.New(fault.NotFound, "no guest %s", req.GetGuest())
 	}
@@ -200,6 +203,16 @@ func TestClient_ReturnsAResultOrAnError(t *testing.T) {
 	}
 	if _, err := c.Restart(t.Context(), nil); err != nil {
 		t.Errorf("nil request: %v, want it sent as an empty one", err)
+	}
+}
+
+func TestConsole_DoesNotEndWellIfItIsIncomplete(t *testing.T) {
+	addr, _ := serve(t, newCoordinator("only"))
+	console, err := dial(t, addr).Console(t.Context(), "demo", "cramped")
+	must(t, err)
+	defer console.Close()
+	if got, err := io.ReadAll(console); string(got) != "a part" || fault.ClassOf(err) != fault.NoSpace {
+		t.Errorf("read %q, %v", got, err)
 	}
 }
 

@@ -78,7 +78,7 @@ func lastWords(ctx context.Context, op api.OperatorClient, cluster string, g *ap
 	defer cancel()
 	var console []byte
 	req := &api.ConsoleRequest{Cluster: cluster, Guest: g.GetName(), Tail: tailBytes}
-	_, _ = remote.ReadConsole(ctx, op, req, func(data []byte, _ uint64) error { // a part is better than nothing
+	_, _ = remote.ReadConsole(ctx, op, req, func(data []byte, _ remote.Gap) error { // a part is better than nothing
 		console = append(console, data...)
 		return nil
 	})

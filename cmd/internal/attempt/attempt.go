@@ -115,10 +115,14 @@ func Run(ctx context.Context, cfg Config) (result Result, err error) {
 	watching, stop := context.WithCancel(ctx)
 	w := newWatcher(cfg, a.cluster)
 	var watcher sync.WaitGroup
-	defer watcher.Wait()
-	defer stop()
 	watcher.Go(func() { w.run(watching) })
-	return a.follow(ctx, w)
+	result, err = a.follow(ctx, w)
+	stop()
+	watcher.Wait()
+	if lost := w.outputLost(); lost != nil && err == nil {
+		return Result{}, lost
+	}
+	return result, err
 }
 
 // attempt is the state of Run. One goroutine uses it.

@@ -102,7 +102,10 @@ func cutShort(err error) bool {
 // copy copies the console from offset on, until it ends.
 func (c *console) copy(ctx context.Context, conn Conn, follow bool) (err error) {
 	req := &api.ConsoleRequest{Cluster: c.cluster, Guest: c.guest, Offset: c.offset, Follow: follow}
-	c.offset, err = remote.ReadConsole(ctx, conn, req, func(data []byte, _ uint64) error {
+	c.offset, err = remote.ReadConsole(ctx, conn, req, func(data []byte, gap remote.Gap) error {
+		if err := gap.Err(c.guest); err != nil {
+			c.miss(err)
+		}
 		c.add(data)
 		return nil
 	})

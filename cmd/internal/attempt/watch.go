@@ -34,8 +34,9 @@ type watcher struct {
 	writing sync.Mutex // serialises writes to Console
 
 	mu     sync.Mutex
-	told   bool // a guest has printed its status; guarded by mu
-	status int  // the first status other than 0; guarded by mu
+	told   bool  // a guest has printed its status; guarded by mu
+	status int   // the first status other than 0; guarded by mu
+	gap    error // the first in a console; guarded by mu
 }
 
 func newWatcher(cfg Config, cluster string) *watcher {
@@ -60,6 +61,28 @@ func (w *watcher) tell(status int) {
 		time.AfterFunc(lastWords, func() { w.end(ending{}) })
 	}
 	w.told, w.status = true, cmp.Or(w.status, status)
+}
+
+// miss notes a gap in a console.
+func (w *watcher) miss(gap error) {
+	w.mu.Lock()
+	first := w.gap == nil
+	w.gap = cmp.Or(w.gap, gap)
+	w.mu.Unlock()
+	if first && w.Work != nil {
+		w.Notice("%v; the command's own output is not affected", gap)
+	}
+}
+
+// outputLost returns an error if the consoles are the job's output, and have a gap. Such a job ends at once: the gap
+// may hide its status, and a later checkpoint would never print the missing lines again.
+func (w *watcher) outputLost() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.gap == nil || w.Work != nil {
+		return nil
+	}
+	return fault.WithHint(w.gap, "make room on the node; a job with the same key continues from the newest checkpoint")
 }
 
 // endIfTold reports the ending at once if a guest has printed its status.
@@ -140,7 +163,7 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, consoles map[string]*c
 			w.noteResets(g)
 		}
 		e, ended := endingOf(c)
-		if lost := w.workLost(c); lost != nil && e.err == nil {
+		if lost := cmp.Or(w.workLost(c), w.outputLost()); lost != nil && e.err == nil {
 			e, ended = ending{err: lost}, true
 		}
 		if ended {

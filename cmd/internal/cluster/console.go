@@ -13,6 +13,7 @@ import (
 	"fermata/cmd/internal/render"
 	"fermata/cmd/internal/verb"
 	"fermata/protocol/api"
+	"fermata/protocol/fault"
 )
 
 func newClusterConsoleCommand(o *operator) *cobra.Command {
@@ -68,14 +69,23 @@ standard input detaches. Escape sequences are kept, unless --raw=false.`,
 
 // copyConsole writes the console output to w. If the node no longer has some of it, copyConsole says so.
 func (o *operator) copyConsole(ctx context.Context, conn *remote.Conn, req *api.ConsoleRequest, w io.Writer) error {
-	_, err := remote.ReadConsole(ctx, conn, req, func(data []byte, skipped uint64) error {
-		if skipped > 0 {
+	var incomplete error
+	_, err := remote.ReadConsole(ctx, conn, req, func(data []byte, gap remote.Gap) error {
+		if gap.Incomplete && incomplete == nil {
+			if incomplete = gap.Err(req.GetGuest()); req.GetFollow() { // which may never end
+				_, _ = fmt.Fprintln(o.Env.Stderr, "warning:", incomplete)
+			}
+		}
+		if gap.Skipped > 0 {
 			_, _ = fmt.Fprintf(o.Env.Stderr, "%d bytes of older output are no longer available; "+
-				"console_mib in the node's agent.yaml sets how much is kept\n", skipped)
+				"console_mib in the node's agent.yaml sets how much is kept\n", gap.Skipped)
 		}
 		_, err := w.Write(data)
 		return err
 	})
+	if err == nil && incomplete != nil {
+		return fault.WithHint(incomplete, "free some space there; a restart or rollback begins a new console")
+	}
 	return err
 }
 

@@ -211,7 +211,7 @@ func (t *trial) awaitSign(ctx context.Context) error {
 // signs counts the signs of life on the guest's console.
 func (t *trial) signs(ctx context.Context) (n int, err error) {
 	req := &api.ConsoleRequest{Cluster: trialName, Guest: trialName}
-	_, err = remote.ReadConsole(ctx, t.conn, req, func(data []byte, _ uint64) error {
+	_, err = remote.ReadConsole(ctx, t.conn, req, func(data []byte, _ remote.Gap) error {
 		n += bytes.Count(data, []byte{sign})
 		return nil
 	})

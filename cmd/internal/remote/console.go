@@ -6,14 +6,34 @@ import (
 	"io"
 
 	"fermata/protocol/api"
+	"fermata/protocol/fault"
 )
 
-// ReadConsole passes the output of a guest's console to each, piece by piece, until it ends or each fails. skipped is
-// the number of bytes before a piece that the node has trimmed, or that req.Tail leaves out. each may be nil.
+// Gap says what a console lacks.
+type Gap struct {
+	Skipped    uint64 // bytes before a piece that the node has trimmed, or that the request's Tail leaves out
+	Incomplete bool   // see api.ConsoleChunk
+}
+
+// Err names the cause of a gap in the console of a guest. It returns nil if there is no gap.
+func (g Gap) Err(guest string) error {
+	switch {
+	case g.Incomplete:
+		return fault.New(fault.NoSpace, "the console of guest %s may lack output, because its node has had no room "+
+			"for it in state_dir", guest)
+	case g.Skipped > 0:
+		return fault.New(fault.NoSpace, "the node has dropped a part of the console of guest %s, because it keeps "+
+			"only console_mib of it", guest)
+	}
+	return nil
+}
+
+// ReadConsole passes the output of a guest's console to each, piece by piece, until it ends or each fails. A piece may
+// be empty. each may be nil.
 //
 // It returns the offset at which another call continues, also on error.
 func ReadConsole(
-	ctx context.Context, op api.OperatorClient, req *api.ConsoleRequest, each func(data []byte, skipped uint64) error,
+	ctx context.Context, op api.OperatorClient, req *api.ConsoleRequest, each func(data []byte, gap Gap) error,
 ) (end uint64, _ error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -27,7 +47,7 @@ func ReadConsole(
 		}
 		skipped := max(end, chunk.GetOffset()) - end // agents of earlier versions send no offset
 		if end += skipped + uint64(len(chunk.GetData())); each != nil {
-			err = each(chunk.GetData(), skipped)
+			err = each(chunk.GetData(), Gap{skipped, chunk.GetIncomplete()})
 		}
 	}
 	return end, err

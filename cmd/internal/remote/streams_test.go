@@ -98,8 +98,8 @@ func TestReadConsole_KnowsWhereToContinue(t *testing.T) {
 			{Data: []byte("ab"), Offset: c.offsets[0]}, {Data: []byte("c"), Offset: c.offsets[1]},
 		}}}
 		seen := ""
-		next, err := ReadConsole(t.Context(), op, &api.ConsoleRequest{Offset: 10}, func(p []byte, skipped uint64) error {
-			seen += fmt.Sprintf("%d%s", skipped, p)
+		next, err := ReadConsole(t.Context(), op, &api.ConsoleRequest{Offset: 10}, func(p []byte, gap Gap) error {
+			seen += fmt.Sprintf("%d%s", gap.Skipped, p)
 			return c.own
 		})
 		if seen != c.seen || next != c.next || !errors.Is(err, c.err) || op.stream.ctx.Err() == nil {

@@ -160,39 +160,36 @@ func (v *visit) show(guest, line string) bool {
 	return true
 }
 
-// readLog copies the log of a console from a position on. It returns the position that it has reached, and whether the
-// node had dropped a part.
+// readLog copies the log of a console from a position on. It returns the position that it has reached, and what the
+// log lacks.
 func (v *visit) readLog(
 	ctx context.Context, guest string, from uint64, follow bool, to io.Writer,
-) (end uint64, trimmed bool, err error) {
+) (end uint64, gap remote.Gap, err error) {
 	req := &api.ConsoleRequest{Cluster: v.Cluster, Guest: guest, Offset: from, Follow: follow}
-	end, err = remote.ReadConsole(ctx, v.Operator, req, func(data []byte, skipped uint64) error {
-		trimmed = trimmed || skipped > 0
+	end, err = remote.ReadConsole(ctx, v.Operator, req, func(data []byte, g remote.Gap) error {
+		gap = cmp.Or(gap, g)
 		_, err := to.Write(data)
 		return err
 	})
 	if errors.Is(err, errEnough) {
 		err = nil
 	}
-	return end, trimmed, err
+	return end, gap, err
 }
 
 // readWholeLog is for what only the console records.
 func (v *visit) readWholeLog(ctx context.Context, guest string, to io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
-	_, trimmed, err := v.readLog(ctx, guest, 0, false, to)
-	if trimmed {
-		return errors.New("the node has dropped a part of the console")
-	}
-	return err
+	_, gap, err := v.readLog(ctx, guest, 0, false, to)
+	return cmp.Or(gap.Err(guest), err)
 }
 
 // followLog is readLog with follow. A node looks at a followed log only every 100 ms, but at once for a new call. So
 // followLog makes one when hint says that there is something to see.
 func (v *visit) followLog(
 	ctx context.Context, guest string, from uint64, hint <-chan sighting, to io.Writer,
-) (trimmed bool, err error) {
+) (gap remote.Gap, err error) {
 	first, again := context.WithCancel(ctx)
 	defer again()
 	v.ended.Go(func() {
@@ -202,12 +199,12 @@ func (v *visit) followLog(
 		case <-first.Done():
 		}
 	})
-	from, trimmed, err = v.readLog(first, guest, from, true, to)
+	from, gap, err = v.readLog(first, guest, from, true, to)
 	if err == nil || first.Err() == nil || ctx.Err() != nil {
-		return trimmed, err
+		return gap, err
 	}
 	_, later, err := v.readLog(ctx, guest, from, true, to)
-	return trimmed || later, err
+	return cmp.Or(gap, later), err
 }
 
 // hideSoFar lets steps see only what the consoles show from now on, as a rewind does.
@@ -287,19 +284,19 @@ func (v *visit) scan(ctx context.Context, s scenario.Step, at typing, hint <-cha
 		}
 		return r.verdict == ""
 	}}
-	var trimmed bool
+	var gap remote.Gap
 	var err error
 	if s.Expect != nil {
-		trimmed, err = v.followLog(ctx, guest, from, hint, seen)
-	} else if _, trimmed, err = v.readLog(ctx, guest, from, false, seen); r.verdict == "" && err == nil {
+		gap, err = v.followLog(ctx, guest, from, hint, seen)
+	} else if _, gap, err = v.readLog(ctx, guest, from, false, seen); r.verdict == "" && err == nil {
 		if len(seen.rest) > 0 { // a guest that dies may not end its last line
 			seen.see(string(seen.rest))
 		}
 		r.verdict = cmp.Or(r.verdict, outcome.Pass)
 	}
-	switch {
-	case r.verdict == outcome.Pass && trimmed && s.Forbid != nil:
-		r = unknown("the node has dropped a part of the console")
+	switch missing := gap.Err(guest); {
+	case missing != nil && (r.verdict == "" || r.verdict == outcome.Pass && s.Forbid != nil):
+		r = unknown("%v", missing)
 	case r.verdict != "":
 	case s.Expect != nil && expired(ctx):
 		r = overdue(s, "the console has not shown "+verdict.Quote(s.Expect.String()), "")

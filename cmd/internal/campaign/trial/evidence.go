@@ -121,7 +121,8 @@ func (v *visit) keepConsoles(ctx context.Context, e *outcome.Evidence, relative 
 	for _, guest := range v.Guests {
 		name, end := guest+".log", &tail{limit: tailBytes}
 		problem(name, v.create(name, func(w io.Writer) error {
-			_, _, err := v.readLog(ctx, guest, 0, false, &render.Filtered{To: io.MultiWriter(w, end)}) // for cat
+			_, gap, err := v.readLog(ctx, guest, 0, false, &render.Filtered{To: io.MultiWriter(w, end)}) // for cat
+			problem(name, gap.Err(guest))
 			return err
 		}))
 		kept := outcome.Console{Guest: guest, Path: filepath.Join(relative, name), Tail: end.String()}

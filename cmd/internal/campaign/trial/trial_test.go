@@ -159,6 +159,19 @@ func TestConsoleChecks(t *testing.T) {
 	w.want(open, "dropped a part", "checks: [{in: a, forbid: panic}]")
 }
 
+func TestIncompleteConsole_ProvesOnlyWhatItShows(t *testing.T) {
+	incomplete := func() *world {
+		w := newWorld(t)
+		w.print("a", "shown\n")
+		w.incomplete = true
+		return w
+	}
+	incomplete().want(open, "may lack output", "checks: [{in: a, forbid: panic}]")
+	incomplete().want(open, "may lack output", "checks: [{in: a, expect: done, timeout: 1s, overdue: fail}]")
+	incomplete().want(fail, "shown", "checks: [{in: a, forbid: shown}]")
+	incomplete().want(pass, "", "checks: [{in: a, expect: shown}]")
+}
+
 func TestEcho_MatchesNoPattern(t *testing.T) {
 	const load = "load: [{in: a, type: false && echo DONE}, {in: a, at: 50ms, type: say over, expect: 'a: over'}]\n"
 	newWorld(t).want(open, "has not shown", load+"checks: [{in: a, expect: DONE, timeout: 200ms}]")

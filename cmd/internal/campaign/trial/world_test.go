@@ -43,10 +43,11 @@ type world struct {
 	faultless map[string]outcome.Load // for the order
 	planeDies bool
 
-	mu       sync.Mutex
-	logs     map[string]string // guarded by mu, like all below
-	trimmed  int               // bytes that the logs have lost
-	injected []*api.Injection
+	mu         sync.Mutex
+	logs       map[string]string // guarded by mu, like all below
+	trimmed    int               // bytes that the logs have lost
+	incomplete bool
+	injected   []*api.Injection
 }
 
 func must(t *testing.T, err error) {
@@ -122,12 +123,12 @@ func (w *world) log(guest string) string {
 func (w *world) send(guest string, from int, to func(*api.ConsoleChunk) error) (int, error) {
 	w.mu.Lock()
 	log := w.logs[guest]
-	from = max(from, w.trimmed)
+	from, incomplete := max(from, w.trimmed), w.incomplete
 	w.mu.Unlock()
 	if from >= len(log) {
 		return from, nil
 	}
-	return len(log), to(&api.ConsoleChunk{Data: []byte(log[from:]), Offset: uint64(from)})
+	return len(log), to(&api.ConsoleChunk{Data: []byte(log[from:]), Offset: uint64(from), Incomplete: incomplete})
 }
 
 func (w *world) Console(req *api.ConsoleRequest, stream grpc.ServerStreamingServer[api.ConsoleChunk]) error {
