@@ -105,7 +105,7 @@ func TestLong_WalkFullDisk(t *testing.T) {
 	cfg.Script = []plan.Move{
 		{Step: "checkpoint", Seed: 0}, // then the guests write to their disks
 		{Step: "state-full", Seed: 6}, // on one node, for longer than a lease
-		{Step: "checkpoint"}, {Step: "rollback"},
+		{Step: "checkpoint"}, {Step: "rollback"}, {Step: "console-full"},
 	}
 	out, err := walkSeed(t.Context(), cfg, t.Output())
 	if err != nil || out.Finding != nil {

@@ -94,12 +94,12 @@ var disturbances = []disturbance{
 	{"tier-absent", Lingers, bare},
 	{"repo-full", Foils | Lingers, full},
 	{"repo-absent", Foils | Lingers, bare},
-	{"state-full", Holds | Foils | Lingers, Either(full, Gone)},
+	{"state-full console-full", Holds | Foils | Lingers, Either(full, Gone)},
 	{"state-absent", Holds | Foils | Lingers, Either(bare, Gone)},
 	{"base-outage", Holds | Foils | Lingers, Either(Gone, Exits(StatusMismatch), Mentions(`base\.raw|base image`))},
 	{"mds-freeze mds-kill evict", Holds | Foils | Lingers, Either(silent, bare, Mentions("repository"))},
 
-	{"state-full state-absent base-outage inject-disk spill-fails kill-filler", Starves, Either()},
+	{"state-full console-full state-absent base-outage inject-disk spill-fails kill-filler", Starves, Either()},
 	{"repo-absent mds-freeze mds-kill evict", Starves, Either()}, // for lazy data, or for room for their old pages
 }
 

@@ -15,7 +15,7 @@ import (
 type step struct {
 	name   string
 	role   plan.Role
-	weight int
+	weight int // 0: only on request
 	traits traits
 	points []failpoint.Point // that it may reach
 	run    func(*act) error  // returns errSkipped if it has nothing to work on
@@ -84,6 +84,7 @@ var steps = []step{
 	{"tight-pause", plan.Solo, 1, 0, nil, visiting(visit.TightPause)},
 	{"odd-machine", plan.Solo, 1, 0, nil, visiting(visit.OddMachine)},
 	{"firmware", plan.Solo, 1, 0, nil, visiting(visit.Firmware)},
+	{"console-full", plan.Solo, 0, 0, nil, visiting(visit.FullConsole)},
 	{"trace", plan.Solo, 1, 0, nil, visiting(visit.Trace)},
 	{"repeat", plan.Solo, 1, 0, nil, visiting(visit.Repeat)},
 	{"direct", plan.Solo, 1, 0, nil, (*act).callDirectly},
@@ -194,7 +195,7 @@ func (w *walker) options() (all []plan.Option) {
 			s.weight, s.traits = favouredWeight, s.traits|staple
 		}
 		possible := (s.traits&tiered == 0 || w.Settings.TierMiB > 0) && (s.traits&contained == 0 || w.Settings.Container)
-		possible = possible && (s.name != "repo-full" || !w.rigConfig().OnDisk)
+		possible = possible && s.weight > 0 && (s.name != "repo-full" || !w.rigConfig().OnDisk)
 		if possible && (s.traits&ceph == 0 || w.Ceph) && !slices.Contains(w.Without, s.name) {
 			all = append(all, plan.Option{
 				Name: s.name, Role: s.role, Weight: s.weight, Subjects: uint(s.traits & everySubject),
