@@ -17,8 +17,8 @@ import (
 const superAt, superBytes, superSumAt = 1024, 1024, 0x3fc
 
 // superFixed are parts of the superblock that no mount changes: the counts of inodes and blocks, the layout of the
-// groups, the size of inodes, and the UUID.
-var superFixed = [][2]int{{0, 0xc}, {0x14, 0x2c}, {0x54, 0x5a}, {0x68, 0x78}}
+// groups, the size of inodes, the UUID, the place of the journal, and the hash of directories.
+var superFixed = [][2]int{{0, 0xc}, {0x14, 0x2c}, {0x54, 0x5a}, {0x68, 0x78}, {0xe0, 0xe8}, {0xec, 0x100}}
 
 // mountChanges mounts the writable disk, even if a power cut has torn its superblock. A container has no e2fsck.
 func mountChanges(at string) error {

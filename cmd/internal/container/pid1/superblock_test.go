@@ -28,12 +28,15 @@ func TestMendSuperblock_GivesWhatE2fsprogsWrote(t *testing.T) {
 	used := firstBlockAfter("/sbin/tune2fs", "-C", "7", "-M", "/changes", disk)
 	damaged := slices.Clone(used)
 	damaged[superAt+4]++ // the count of blocks
+	reseeded := slices.Clone(used)
+	reseeded[superAt+0xec]++
 	const tear = superAt + 512
 	for name, test := range map[string]struct{ found, want []byte }{
 		"first sector written":  {slices.Concat(used[:tear], old[tear:]), used},
 		"second sector written": {slices.Concat(old[:tear], used[tear:]), old},
 		"whole":                 {used, used},
 		"damaged":               {damaged, damaged},
+		"another hash seed":     {reseeded, reseeded},
 	} {
 		if err := errors.Join(os.WriteFile(disk, test.found, 0o600),
 			os.WriteFile(blocks, append(make([]byte, 8), old...), 0o600)); err != nil {
