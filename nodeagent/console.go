@@ -61,16 +61,19 @@ func (a *Agent) sendConsole(
 		return fault.New(fault.Invalid, "console offset %d is too large", req.Offset)
 	}
 	offset := int64(req.Offset)
+	end, err := f.Seek(0, io.SeekEnd)
+	if err != nil {
+		return fmt.Errorf("read console of guest %s: %w", req.Guest, err)
+	}
 	if req.Tail > 0 {
-		end, err := f.Seek(0, io.SeekEnd)
-		if err != nil {
-			return fmt.Errorf("read console of guest %s: %w", req.Guest, err)
-		}
 		offset = max(offset, end-int64(req.Tail))
 	}
 	buf := make([]byte, maxChunk)
 	for last, warned, pause := !req.Follow, false, consolePoll; ; {
 		n, at, err := readKept(f, buf, offset)
+		if !req.Follow && offset >= end { // a guest may never stop printing
+			n = 0
+		}
 		if last && n == 0 { // the disk may have filled up since trimConsoles has looked, which reports errors
 			_ = consolelog.Guard(f.Name(), a.cfg.ConsoleBytes)
 		}

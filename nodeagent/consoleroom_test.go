@@ -16,7 +16,7 @@ import (
 
 func TestConsole_OutlastsAFullDisk(t *testing.T) {
 	b := newRig(t, 1)
-	b.agent.cfg.ConsoleBytes = defaultConsoleBytes
+	b.agent.cfg.ConsoleBytes = 4 << 20 // for a reserve of 1 MiB
 	path := b.machines[0].ConsolePath()
 	if err := b.machines[0].Stop(t.Context()); err != nil { // so that it does not print anything itself
 		t.Fatal(err)
@@ -58,4 +58,25 @@ func TestConsole_OutlastsAFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	want(2*len(said), nil, true)
+}
+
+func TestConsole_EndsAlthoughItsGuestKeepsPrinting(t *testing.T) {
+	b := newRig(t, 1)
+	out, err := os.OpenFile(b.machines[0].ConsolePath(), os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer out.Close()
+	chunks := 0
+	printMore := func(*api.ConsoleChunk) error {
+		if chunks++; chunks > 100 {
+			return errors.New("the call does not end")
+		}
+		_, err := out.WriteString("more\n")
+		return err
+	}
+	req := &api.ConsoleRequest{Cluster: "c", Guest: "g1"}
+	if err := errors.Join(printMore(nil), b.agent.ReadConsole(t.Context(), req, printMore)); err != nil {
+		t.Error(err)
+	}
 }

@@ -20,8 +20,10 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"golang.org/x/sys/unix"
 
+	"fermata/imageio/vfs/mounttest"
 	"fermata/internal/machinetest"
 	"fermata/nodeagent/fabric"
+	"fermata/nodeagent/internal/consolelog"
 	"fermata/protocol/outside"
 )
 
@@ -387,6 +389,27 @@ func TestServer_TrimsOutputWithoutAnAgent(t *testing.T) {
 		var st unix.Stat_t
 		must(t, unix.Stat(console, &st))
 		return st.Blocks*512 <= limit && st.Size == 5*limit // the size stays, so that offsets stay valid
+	})
+}
+
+func TestServer_GuardsAConsoleWithoutAnAgent(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "small")
+	mounttest.Mount(t, "tmpfs", dir, "size=4k")
+	socket, _ := served(t, func(s *Server) { s.needlessFor = time.Hour })
+	a, err := begin(t.Context(), socket, settingsOf(t))
+	must(t, err)
+	c := &Client{cfg: Config{Logger: hclog.NewNullLogger()}, present: a}
+	must(t, c.ContinueCluster(testCluster, 1, 1))
+	guest := Process{PID: os.Getpid(), Output: []string{dir + "/console"}, OutputBytes: 1 << 20}
+	must(t, c.Belongs(testCluster, guestName(1), guest))
+	c.Close()
+	console, err := os.Create(guest.Output[0])
+	must(t, err)
+	defer console.Close()
+	await(t, "the console to be marked", func() bool {
+		incomplete, err := consolelog.Incomplete(console)
+		must(t, err)
+		return incomplete
 	})
 }
 

@@ -19,7 +19,8 @@ import (
 )
 
 const (
-	maxReserve = 1 << 20
+	// maxReserve lasts for seconds, because QEMU makes a system call for each byte.
+	maxReserve = 4 << 20
 	// mark needs no disk space, and Linux gives it no meaning on a regular file; see inode(7).
 	mark = fs.ModeSticky
 )

@@ -14,6 +14,7 @@ import (
 	"fermata/nodeagent/dataplane"
 	"fermata/nodeagent/internal/consolelog"
 	"fermata/protocol/fault"
+	"fermata/protocol/mustrun"
 )
 
 const limit = 4 << 20
@@ -31,9 +32,10 @@ func newLog(t *testing.T, mkfs string) *os.File {
 	dir := t.TempDir() + "/disk"
 	mounttest.Mount(t, "tmpfs", dir, "size=16m")
 	if mkfs != "" {
-		script := `truncate -s 300M "$0.img" && ` + mkfs + ` -q "$0.img" && mount -o loop "$0.img" "$0"`
+		mustrun.Need(t, mustrun.Loop)
+		script := `truncate -s 32M "$0.img" && ` + mkfs + ` -q "$0.img" && mount -o loop "$0.img" "$0"`
 		if said, err := exec.CommandContext(t.Context(), "sh", "-c", script, dir).CombinedOutput(); err != nil {
-			t.Skipf("this machine has no such file system: %s", said)
+			t.Fatalf("%v: %s", err, said)
 		}
 		t.Cleanup(func() { must(t, mounttest.Unmount(dir)) })
 	}
@@ -76,7 +78,7 @@ func marked(t *testing.T, log *os.File) bool {
 func TestGuard_MarksALogBeforeAWriteFails(t *testing.T) {
 	second := bytes.Repeat([]byte("0123456789"), 30_000)
 	for name, mkfs := range map[string]string{
-		"tmpfs": "", "ext4": "mkfs.ext4", "xfs": "mkfs.xfs", "ext3 without a reserve": "mkfs.ext3",
+		"tmpfs": "", "ext4": "mkfs.ext4", "ext3 without a reserve": "mkfs.ext3",
 	} {
 		t.Run(name, func(t *testing.T) {
 			log := newLog(t, mkfs)

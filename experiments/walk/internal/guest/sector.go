@@ -42,11 +42,11 @@ func Swap(socket string, next byte, patience time.Duration) (byte, error) {
 	return b[0], err
 }
 
-// FloodDisk is like BootDisk, but its program repeats each byte until it has printed 1.25 MiB.
+// FloodDisk is like BootDisk, but its program repeats each byte until it has printed 2.25 MiB.
 func FloodDisk() []byte {
 	disk := BootDisk()
 	copy(disk[13:], []byte{ // behind the second "in"
-		0x66, 0xb9, 0x00, 0x00, 0x14, 0x00, // mov $0x140000, %ecx
+		0x66, 0xb9, 0x00, 0x00, 0x24, 0x00, // mov $0x240000, %ecx
 		0xee,             // 2: out %al, %dx
 		0x67, 0xe2, 0xfc, // loopl 2b
 		0xeb, 0xe8, // jmp 1b

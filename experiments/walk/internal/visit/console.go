@@ -17,7 +17,7 @@ guests:
   - {name: g1, node: %[4]s, memory: 16MiB, accel: %[3]s, disks: [{name: boot, path: %[1]s.raw, format: raw}]}
 `
 
-// FullConsole lets a guest print more than its node has room for. The console must say so until the next rollback.
+// FullConsole lets a guest use most of its console's reserve on a full disk. The console must say so until a rollback.
 func FullConsole(a *Walk) error {
 	v, node := a.Visitor(a.NewName(Prefix)), a.Node()
 	disk := v.Rig.Path(v.Cluster + ".raw")
