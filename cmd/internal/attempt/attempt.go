@@ -64,6 +64,8 @@ type Config struct {
 	Show func(context.Context)
 	// Began, if set, is called once the guests run, from a checkpoint or not. Its error ends the attempt.
 	Began func(restarted bool) error
+	// Missed, if set, is called once if the output of a job without Work has a gap, by any goroutine.
+	Missed func(gap error)
 
 	Console    io.Writer                        // gets whole lines
 	RawConsole bool                             // keep the escape sequences in them
@@ -119,6 +121,10 @@ func Run(ctx context.Context, cfg Config) (result Result, err error) {
 	result, err = a.follow(ctx, w)
 	stop()
 	watcher.Wait()
+	if err == nil && result == (Result{Outcome: Finished}) && a.Work == nil && !a.left {
+		result.Status = a.readRest(ctx, w)
+	}
+	w.writeBegunLines()
 	if lost := w.outputLost(); lost != nil && err == nil {
 		return Result{}, lost
 	}
@@ -137,6 +143,7 @@ type attempt struct {
 	cost  time.Duration // of the next checkpoint, by the cost model
 	first *api.Cluster  // as it was seen first
 	saved bool          // the cluster has a checkpoint of this attempt
+	left  bool          // the guests have had to leave their nodes, and their consoles are gone
 
 	waitsWith string // the checkpoint with which the coordinator has taken the cluster off a node that leaves
 
@@ -316,6 +323,9 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 				return a.workEnded(ctx, <-work.ended)
 			}
 		}
+		if lost := w.outputLost(); lost != nil {
+			return Result{}, lost
+		}
 		if a.save(ctx, warning); !warned {
 			return a.paused(warning, w), nil
 		}
@@ -464,6 +474,7 @@ func later(a, b time.Time) time.Time {
 
 // paused returns the result of an attempt that has to leave. Its guests may have finished meanwhile.
 func (a *attempt) paused(why Warning, w *watcher) Result {
+	a.left = true
 	w.endIfTold() // the last checkpoint may be newer than a guest's status, which it would never print again
 	select {
 	case end := <-w.ended:

@@ -34,6 +34,7 @@ type console struct {
 	line     []byte // incomplete
 	exits    exitFinder
 	complete bool // the guest has ended, and all its output has been copied
+	hasTold  bool // it has printed its status
 }
 
 // keepCopying makes sure that a goroutine copies the console of the guest's present incarnation.
@@ -141,6 +142,7 @@ func (c *console) endLine() {
 		c.write(line)
 	}
 	if found {
+		c.hasTold = true
 		c.tell(status)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -18,21 +19,26 @@ type oneChunk struct {
 	attempt.Conn
 	grpc.ClientStream
 	chunk *api.ConsoleChunk
+	late  func() (*api.ConsoleChunk, error) // if set, the second guest has this instead, and cannot be followed
 }
 
 func (o *oneChunk) install(c *attempt.Config) {
 	dial := c.Dial
 	c.Dial = func(ctx context.Context) (attempt.Conn, error) {
 		conn, err := dial(ctx)
-		return &oneChunk{Conn: conn, chunk: o.chunk}, err
+		return &oneChunk{Conn: conn, chunk: o.chunk, late: o.late}, err
 	}
 }
 
 func (o *oneChunk) Console(
 	_ context.Context, req *api.ConsoleRequest, _ ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
-	if req.GetOffset() > 0 {
+	switch late := o.late != nil && req.GetGuest() == guests[1]; {
+	case req.GetOffset() > 0 || late && req.GetFollow():
 		return &oneChunk{}, nil
+	case late:
+		chunk, err := o.late()
+		return &oneChunk{chunk: chunk}, err
 	}
 	return &oneChunk{chunk: o.chunk}, nil
 }
@@ -68,6 +74,27 @@ func TestRun_FailsIfItsOutputHasAGap(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRun_ReadsTheOtherConsolesBeforeItAcceptsStatusZero(t *testing.T) {
+	t.Parallel()
+	run := func(chunk *api.ConsoleChunk, err error) (attempt.Result, error) {
+		s, consoles := newSite(t), oneChunk{
+			chunk: &api.ConsoleChunk{Data: []byte("fermata-exit 0\n")},
+			late:  func() (*api.ConsoleChunk, error) { return chunk, err },
+		}
+		s.admit(uid, "1", s.nodes[0]).script().running().preempt() // so that the site is up
+		return s.admit(uid, "1", s.nodes[0]).script(consoles.install, func(c *attempt.Config) {
+			c.Patience = 2 * time.Second
+		}).wait()
+	}
+	if result, err := run(&api.ConsoleChunk{Data: []byte("fermata-exit 3\n")}, nil); err != nil || result.Status != 3 {
+		t.Errorf("the job has ended with %+v and %v, want status 3", result, err)
+	}
+	_, err := run(&api.ConsoleChunk{Incomplete: true}, nil)
+	wantClass(t, err, fault.NoSpace, "may lack output")
+	_, err = run(nil, fault.New(fault.Unavailable, "the agent is down"))
+	wantClass(t, err, fault.Aborted, "the agent is down")
 }
 
 func TestRun_WithACommandOnlyWarnsOfAGap(t *testing.T) {

@@ -29,7 +29,8 @@ type watcher struct {
 	seen  chan *api.Cluster // gets the cluster after each look, unless the previous one is still there
 	ended chan ending       // gets the first ending
 
-	resets map[string]uint64 // by guest, at the previous look; only run uses it
+	resets   map[string]uint64   // by guest, at the previous look; only run uses it
+	consoles map[string]*console // by guest; it belongs to run until that returns
 
 	writing sync.Mutex // serialises writes to Console
 
@@ -42,7 +43,7 @@ type watcher struct {
 func newWatcher(cfg Config, cluster string) *watcher {
 	return &watcher{
 		Config: cfg, cluster: cluster, seen: make(chan *api.Cluster, 1), ended: make(chan ending, 1),
-		resets: map[string]uint64{},
+		resets: map[string]uint64{}, consoles: map[string]*console{},
 	}
 }
 
@@ -61,28 +62,6 @@ func (w *watcher) tell(status int) {
 		time.AfterFunc(lastWords, func() { w.end(ending{}) })
 	}
 	w.told, w.status = true, cmp.Or(w.status, status)
-}
-
-// miss notes a gap in a console.
-func (w *watcher) miss(gap error) {
-	w.mu.Lock()
-	first := w.gap == nil
-	w.gap = cmp.Or(w.gap, gap)
-	w.mu.Unlock()
-	if first && w.Work != nil {
-		w.Notice("%v; the command's own output is not affected", gap)
-	}
-}
-
-// outputLost returns an error if the consoles are the job's output, and have a gap. Such a job ends at once: the gap
-// may hide its status, and a later checkpoint would never print the missing lines again.
-func (w *watcher) outputLost() error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.gap == nil || w.Work != nil {
-		return nil
-	}
-	return fault.WithHint(w.gap, "make room on the node; a job with the same key continues from the newest checkpoint")
 }
 
 // endIfTold reports the ending at once if a guest has printed its status.
@@ -110,12 +89,11 @@ func (w *watcher) end(e ending) {
 
 // run watches until ctx ends. It uses a connection until a look fails.
 func (w *watcher) run(ctx context.Context) {
-	consoles := map[string]*console{}
 	var failed error // the previous look
 	_ = wait.Until(ctx, w.Poll, func() (bool, error) {
 		conn, err := w.Dial(ctx)
 		if err == nil {
-			err = w.watchOn(ctx, conn, consoles, func() { failed = nil })
+			err = w.watchOn(ctx, conn, func() { failed = nil })
 			_ = conn.Close() // its calls have ended
 		}
 		switch {
@@ -128,15 +106,23 @@ func (w *watcher) run(ctx context.Context) {
 		failed = err
 		return false, nil
 	})
-	for _, name := range slices.Sorted(maps.Keys(consoles)) { // the next attempt has only the rest of a line
-		if c := consoles[name]; len(c.line) > 0 {
+}
+
+func (w *watcher) inOrder() []*console {
+	return slices.SortedFunc(maps.Values(w.consoles), func(a, b *console) int { return cmp.Compare(a.guest, b.guest) })
+}
+
+// writeBegunLines comes last, because the next attempt has only the rest of a line.
+func (w *watcher) writeBegunLines() {
+	for _, c := range w.inOrder() {
+		if len(c.line) > 0 {
 			c.write(strings.TrimRight(string(c.line), "\r"))
 		}
 	}
 }
 
 // watchOn looks at the cluster until that fails, and calls answered after each look.
-func (w *watcher) watchOn(ctx context.Context, conn Conn, consoles map[string]*console, answered func()) error {
+func (w *watcher) watchOn(ctx context.Context, conn Conn, answered func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var copying sync.WaitGroup
 	defer copying.Wait()
@@ -156,10 +142,10 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, consoles map[string]*c
 		default:
 		}
 		for _, g := range c.GetGuests() {
-			if consoles[g.Name] == nil {
-				consoles[g.Name] = &console{watcher: w, guest: g.Name, labelled: len(c.Guests) > 1}
+			if w.consoles[g.Name] == nil {
+				w.consoles[g.Name] = &console{watcher: w, guest: g.Name, labelled: len(c.Guests) > 1}
 			}
-			consoles[g.Name].keepCopying(ctx, conn, g, &copying)
+			w.consoles[g.Name].keepCopying(ctx, conn, g, &copying)
 			w.noteResets(g)
 		}
 		e, ended := endingOf(c)
@@ -169,7 +155,7 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, consoles map[string]*c
 		if ended {
 			// A guest may have printed a status just before it powered off.
 			for _, g := range c.GetGuests() {
-				if err := consoles[g.Name].finish(ctx, conn); err != nil && e.err == nil {
+				if err := w.consoles[g.Name].finish(ctx, conn); err != nil && e.err == nil {
 					return false, err
 				}
 			}

@@ -246,7 +246,11 @@ func (r *runner) conclude(ctx context.Context, result attempt.Result, err error)
 	if lost := r.closeStreams(); err == nil && finished { // otherwise the next attempt shows the rest
 		err = lost
 	}
-	r.leaveStep(step{Paused: err == nil && !finished, Ended: err == nil && finished, Status: result.Status})
+	status := result.Status
+	if err == nil && finished && status == 0 {
+		status = r.statusAfterGap()
+	}
+	r.leaveStep(step{Paused: err == nil && !finished, Ended: err == nil && finished, Status: status})
 	if err == nil && result.Cramped {
 		err = r.countCramped()
 	}
@@ -256,7 +260,7 @@ func (r *runner) conclude(ctx context.Context, result attempt.Result, err error)
 	case finished:
 		r.forgetState(r.isOver(result))
 		r.explainStatus(result.Status)
-		return statusOf(result.Status)
+		return statusOf(status)
 	case result.Outcome == attempt.Stuck:
 		r.env.Notice("this attempt has saved no work, so the job is not requeued")
 	case result.Evicted:

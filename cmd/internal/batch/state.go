@@ -72,7 +72,7 @@ func (r *runner) takeNotes(restarted bool) {
 func (r *runner) forgetState(succeeded bool) {
 	var keep []string
 	if !succeeded {
-		keep = append(keep, r.script.Journals()...)
+		keep = append(r.script.Journals(), gapNote)
 		if r.key != r.id {
 			keep = append(keep, allocationNote, bootedNote, privateNote, givenNote)
 		}

@@ -19,10 +19,10 @@ type Gap struct {
 func (g Gap) Err(guest string) error {
 	switch {
 	case g.Incomplete:
-		return fault.New(fault.NoSpace, "the console of guest %s may lack output, because its node has had no room "+
-			"for it in state_dir", guest)
+		return fault.New(fault.NoSpace, "the console of guest %s may lack output: its node has had no room for it "+
+			"in state_dir, or within console_mib", guest)
 	case g.Skipped > 0:
-		return fault.New(fault.NoSpace, "the node has dropped a part of the console of guest %s, because it keeps "+
+		return fault.New(fault.NoSpace, "the node has dropped a part of the console of guest %s: it keeps "+
 			"only console_mib of it", guest)
 	}
 	return nil

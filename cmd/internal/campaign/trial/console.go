@@ -167,7 +167,7 @@ func (v *visit) readLog(
 ) (end uint64, gap remote.Gap, err error) {
 	req := &api.ConsoleRequest{Cluster: v.Cluster, Guest: guest, Offset: from, Follow: follow}
 	end, err = remote.ReadConsole(ctx, v.Operator, req, func(data []byte, g remote.Gap) error {
-		gap = cmp.Or(gap, g)
+		gap = remote.Gap{Skipped: gap.Skipped + g.Skipped, Incomplete: g.Incomplete}
 		_, err := to.Write(data)
 		return err
 	})

@@ -94,7 +94,9 @@ func (v *visit) eachLine(ctx context.Context, see func(guest, line string)) (err
 	defer cancel()
 	for _, guest := range v.Guests {
 		each := &lines{see: func(line string) bool { see(guest, line); return true }}
-		if _, _, unread := v.readLog(ctx, guest, 0, false, each); unread != nil {
+		if _, gap, unread := v.readLog(ctx, guest, 0, false, each); gap.Incomplete {
+			err = errors.Join(gap.Err(guest), err)
+		} else if unread != nil {
 			err = errors.Join(err, fmt.Errorf("read the console of %s: %w", guest, unread))
 		}
 	}

@@ -168,6 +168,7 @@ func TestIncompleteConsole_ProvesOnlyWhatItShows(t *testing.T) {
 	}
 	incomplete().want(open, "may lack output", "checks: [{in: a, forbid: panic}]")
 	incomplete().want(open, "may lack output", "checks: [{in: a, expect: done, timeout: 1s, overdue: fail}]")
+	incomplete().want(open, "may lack output", "load: [{in: a, type: say it}]\n"+passes)
 	incomplete().want(fail, "shown", "checks: [{in: a, forbid: shown}]")
 	incomplete().want(pass, "", "checks: [{in: a, expect: shown}]")
 }

@@ -7,6 +7,7 @@ import (
 
 	"fermata/cmd/internal/campaign/scenario"
 	"fermata/cmd/internal/campaign/verdict"
+	"fermata/protocol/fault"
 )
 
 // cannotRun matches what shells and nohup say about a line that they cannot run.
@@ -21,9 +22,8 @@ func (v *visit) lookForTypos(ctx context.Context) {
 			continue
 		}
 		unknown := regexp.MustCompile(`(^|: )` + regexp.QuoteMeta(words[0]) + `: ((command )?not found|No such file)`)
-		// What cannot be read shows no mistake.
 		follows := map[string]bool{} // by guest: the next line follows the echo
-		_ = v.eachLine(ctx, func(guest, line string) {
+		err := v.eachLine(ctx, func(guest, line string) {
 			// With more lines, the first may be meant for a login prompt.
 			echo, _, more := strings.Cut(strings.TrimLeft(scenario.Expand(s.Type, v.varsOf(guest)), "\n"), "\n")
 			prompt, echoed := strings.CutSuffix(line, echo)
@@ -33,5 +33,8 @@ func (v *visit) lookForTypos(ctx context.Context) {
 			}
 			follows[guest] = echoed || follows[guest] && (line == "" || line[0] == '[') // [1] 42
 		})
+		if fault.ClassOf(err) == fault.NoSpace { // otherwise, what cannot be read shows no mistake
+			v.doubt(oneLine(err.Error()))
+		}
 	}
 }

@@ -1,0 +1,53 @@
+package batch
+
+import (
+	"errors"
+	"io/fs"
+
+	"fermata/cmd/internal/jobstate"
+	"fermata/protocol/fault"
+	"fermata/protocol/text"
+)
+
+// gapNote says why the consoles of an attempt may lack output. Its checkpoints may be newer than the missing lines, so
+// no attempt that continues them ends with status 0.
+const gapNote = "gap.json"
+
+func (r *runner) noteGap(gap error) {
+	if err := jobstate.Save(r.notes, gapNote, gap.Error()); err != nil {
+		r.env.Notice("a job that continues this one will not know that output may be missing: %v", err)
+	}
+}
+
+// recallGap is called when the guests run.
+func (r *runner) recallGap(restarted bool) {
+	if !restarted {
+		r.forgetNote(gapNote)
+	} else if gap := r.earlierGap(); gap != "" {
+		r.env.Notice("the work goes on, but cannot end with status 0, because in an earlier attempt %s", gap)
+	}
+}
+
+// statusAfterGap returns the status of a job whose guests have ended with 0.
+func (r *runner) statusAfterGap() int {
+	gap := r.earlierGap()
+	if gap == "" {
+		return 0
+	}
+	r.env.Notice("the guests have finished, but check their output, because in an earlier attempt %s", gap)
+	return fault.NoSpace.ExitCode()
+}
+
+// earlierGap returns the note, or "" if there is none.
+func (r *runner) earlierGap() string {
+	if r.script.Command != nil {
+		return ""
+	}
+	gap, err := jobstate.Load[string](r.notes, gapNote)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) { // then none could be written either
+		return ""
+	} else if err != nil {
+		gap = "output may have been lost: " + err.Error()
+	}
+	return text.Shown(gap)
+}
