@@ -121,13 +121,10 @@ func Run(ctx context.Context, cfg Config) (result Result, err error) {
 	result, err = a.follow(ctx, w)
 	stop()
 	watcher.Wait()
-	if err == nil && result == (Result{Outcome: Finished}) && a.Work == nil && !a.left {
-		result.Status = a.readRest(ctx, w)
+	if err == nil && a.Work == nil {
+		result, err = a.judgeOutput(ctx, w, result)
 	}
 	w.writeBegunLines()
-	if lost := w.outputLost(); lost != nil && err == nil {
-		return Result{}, lost
-	}
 	return result, err
 }
 
@@ -143,7 +140,7 @@ type attempt struct {
 	cost  time.Duration // of the next checkpoint, by the cost model
 	first *api.Cluster  // as it was seen first
 	saved bool          // the cluster has a checkpoint of this attempt
-	left  bool          // the guests have had to leave their nodes, and their consoles are gone
+	left  bool          // the guests have had to leave their nodes, and their consoles may be gone
 
 	waitsWith string // the checkpoint with which the coordinator has taken the cluster off a node that leaves
 

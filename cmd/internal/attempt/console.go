@@ -55,7 +55,7 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 		}
 	}
 	if epoch != c.epoch {
-		c.epoch, c.offset, c.line, c.exits, c.complete = epoch, 0, nil, exitFinder{}, false
+		c.epoch, c.offset, c.line, c.exits, c.complete, c.hasTold = epoch, 0, nil, exitFinder{}, false, false
 	}
 	if c.complete {
 		return
@@ -83,6 +83,11 @@ func (c *console) finish(ctx context.Context, conn Conn) error {
 	if c.complete {
 		return nil
 	}
+	return c.copyRest(ctx, conn)
+}
+
+// copyRest is finish for a console that no goroutine copies.
+func (c *console) copyRest(ctx context.Context, conn Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, callBudget)
 	defer cancel()
 	if err := c.copy(ctx, conn, false); cutShort(err) || ctx.Err() != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -95,6 +96,22 @@ func TestRun_ReadsTheOtherConsolesBeforeItAcceptsStatusZero(t *testing.T) {
 	wantClass(t, err, fault.NoSpace, "may lack output")
 	_, err = run(nil, fault.New(fault.Unavailable, "the agent is down"))
 	wantClass(t, err, fault.Aborted, "the agent is down")
+}
+
+func TestRun_StopsWaitingForAConsoleWhenItIsTerminated(t *testing.T) {
+	t.Parallel()
+	s, warnings := newSite(t), make(chan attempt.Warning, 1)
+	consoles := oneChunk{
+		chunk: &api.ConsoleChunk{Data: []byte("fermata-exit 0\n")},
+		late: sync.OnceValues(func() (*api.ConsoleChunk, error) {
+			warnings <- attempt.Terminate
+			return nil, fault.New(fault.Unavailable, "the agent is down")
+		}),
+	}
+	_, err := s.admit(uid, "1", s.nodes[0]).script(consoles.install, func(c *attempt.Config) {
+		c.Patience, c.Warnings = time.Hour, warnings
+	}).wait()
+	wantClass(t, err, fault.Aborted, "cannot be read")
 }
 
 func TestRun_WithACommandOnlyWarnsOfAGap(t *testing.T) {

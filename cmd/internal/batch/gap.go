@@ -13,8 +13,19 @@ import (
 // no attempt that continues them ends with status 0.
 const gapNote = "gap.json"
 
+// noteGap writes the note at once, because the attempt may be killed.
 func (r *runner) noteGap(gap error) {
-	if err := jobstate.Save(r.notes, gapNote, gap.Error()); err != nil {
+	if jobstate.Save(r.notes, gapNote, gap.Error()) != nil {
+		r.unnotedGap = gap
+	}
+}
+
+// noteGapAgain is for when the guests have freed their space, which the note may have lacked.
+func (r *runner) noteGapAgain() {
+	if r.unnotedGap == nil {
+		return
+	}
+	if err := jobstate.Save(r.notes, gapNote, r.unnotedGap.Error()); err != nil {
 		r.env.Notice("a job that continues this one will not know that output may be missing: %v", err)
 	}
 }

@@ -126,6 +126,7 @@ func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, err
 		r.configureScript(&cfg, target, held.site)
 	}
 	defer r.guardCache(ctx)()
+	defer r.noteGapAgain()
 	return attempt.Run(ctx, cfg)
 }
 

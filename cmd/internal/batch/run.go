@@ -104,6 +104,8 @@ type runner struct {
 	requeuesAlways bool
 	preempted      func(context.Context) bool                // nil: unknown
 	suspended      func(ctx context.Context, id string) bool // likewise, for any job
+
+	unnotedGap error // see noteGap
 }
 
 func (r *runner) addFlags(c *cobra.Command) {
