@@ -270,7 +270,7 @@ func (s *Server) etcdConfig(bridge *zapBridge, streams *gate) (*embed.Config, er
 	cfg.SnapshotCatchUpEntries = 1 // by default, 5,000 writes stay in memory for followers, of which there are none
 	cfg.UnsafeNoFsync = s.cfg.UnsafeNoFsync
 	cfg.GRPCAdditionalServerOptions = []grpc.ServerOption{grpc.ChainStreamInterceptor(streams.intercept)}
-	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(bridge))
+	cfg.ZapLoggerBuilder = embed.NewZapLoggerBuilder(zap.New(bridge, zap.WithFatalHook(lastWords{s.cfg.Dir})))
 	if id := s.cfg.Identity; id != nil {
 		files := id.Files()
 		cfg.ClientTLSInfo.CertFile = files.Cert
