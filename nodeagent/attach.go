@@ -9,6 +9,7 @@ import (
 	"os"
 
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/consolelog"
 	"fermata/nodeagent/seed"
 	"fermata/protocol/api"
 	"fermata/protocol/attach"
@@ -105,27 +106,11 @@ func (a *Agent) attachConsole(ctx context.Context, g *guest.Guest, stream attach
 			g.Spec.GetName()), "watch it with --follow")
 	}
 	defer a.typists.Delete(g)
-	conn, err := g.Machine.DialConsole(ctx)
+	conn, err := g.Machine.DialKeyboard(ctx)
 	if err != nil {
 		return guest.MachineFault(err)
 	}
-	printed, drained := make(chan struct{}, 1), make(chan struct{})
-	go func() {
-		defer close(drained)
-		for buf := make([]byte, maxChunk); ; {
-			if _, err := conn.Read(buf); err != nil {
-				return
-			}
-			select {
-			case printed <- struct{}{}:
-			default:
-			}
-		}
-	}()
-	defer func() {
-		_ = conn.Close()
-		<-drained
-	}()
+	defer conn.Close()
 	log, err := os.Stat(g.Machine.ConsolePath())
 	if err == nil {
 		err = stream.Send(first)
@@ -136,13 +121,14 @@ func (a *Agent) attachConsole(ctx context.Context, g *guest.Guest, stream attach
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go func() {
-		err := attach.Feed(stream, conn)
+		err := attach.Feed(stream, typist{conn, typingPatience, cancel})
 		if err == nil {
 			err = awaitTyped(ctx, conn, typingPatience)
 		}
 		cancel(cmp.Or(err, io.EOF))
 	}()
 	req := &api.ConsoleRequest{Guest: g.Spec.GetName(), Offset: uint64(max(0, log.Size()-recentBytes)), Follow: true}
+	printed := consolelog.Watch(ctx, g.Machine.ConsolePath())
 	err = a.sendConsole(ctx, g, req, printed, func(c *api.ConsoleChunk) error {
 		if len(c.GetData()) == 0 {
 			return nil

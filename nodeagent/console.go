@@ -69,7 +69,7 @@ func (a *Agent) sendConsole(
 		offset = max(offset, end-int64(req.Tail))
 	}
 	buf := make([]byte, maxChunk)
-	for last, warned, pause := !req.Follow, false, consolePoll; ; {
+	for last, warned := !req.Follow, false; ; {
 		n, at, err := readKept(f, buf, offset)
 		if !req.Follow && offset >= end { // a guest may never stop printing
 			n = 0
@@ -102,9 +102,7 @@ func (a *Agent) sendConsole(
 		case <-g.Over():
 			last = true
 		case <-printed:
-			pause = time.Millisecond // QEMU logs output just after it has announced it
-		case <-time.After(pause):
-			pause = consolePoll
+		case <-time.After(consolePoll):
 		}
 	}
 }

@@ -54,7 +54,7 @@ type fakeMachine struct {
 	resets atomic.Uint64
 
 	tool    chan net.Conn // connections that DialTool returns, in this order
-	console chan net.Conn // likewise for DialConsole
+	console chan net.Conn // likewise for DialKeyboard
 }
 
 var _ guest.Machine = (*fakeMachine)(nil)
@@ -62,7 +62,8 @@ var _ guest.Machine = (*fakeMachine)(nil)
 func (m *fakeMachine) PID() int                                             { return os.Getpid() }
 func (m *fakeMachine) ConsolePath() string                                  { return filepath.Join(m.dir, "console.log") }
 func (m *fakeMachine) WatchdogConnection(context.Context) (*os.File, error) { return nil, nil }
-func (m *fakeMachine) DialConsole(context.Context) (net.Conn, error)        { return <-m.console, nil }
+func (m *fakeMachine) DialConsole(context.Context) (net.Conn, error)        { return nil, vmm.ErrUnsupported }
+func (m *fakeMachine) DialKeyboard(context.Context) (net.Conn, error)       { return <-m.console, nil }
 func (m *fakeMachine) ExitReason() string                                   { return "it crashed" }
 func (m *fakeMachine) Ending() vmm.Ending                                   { return vmm.Exited }
 func (m *fakeMachine) Resets() vmm.Resets                                   { return vmm.Resets{Count: m.resets.Load()} }

@@ -2,7 +2,9 @@ package nodeagent
 
 import (
 	"context"
+	"errors"
 	"net"
+	"os"
 	"syscall"
 	"time"
 
@@ -12,9 +14,34 @@ import (
 	"fermata/protocol/wait"
 )
 
-// typingPatience is how long a guest may take none of the input of its console, after the last has been sent. It is
-// more than the pause of a checkpoint.
+// typingPatience is how long a guest may take none of the input of its console, once the last has been sent or the
+// socket is full. It is more than the pause of a checkpoint.
 const typingPatience = 30 * time.Second
+
+var errUnread = fault.New(fault.Deadline, "the guest does not read its console, so some input is lost")
+
+// typist writes to a keyboard; see guest.Machine.
+type typist struct {
+	keyboard net.Conn
+	patience time.Duration
+	giveUp   func(error)
+}
+
+func (t typist) Write(p []byte) (int, error) {
+	for i := range p {
+		err := t.keyboard.SetWriteDeadline(time.Now().Add(t.patience))
+		if err == nil {
+			_, err = t.keyboard.Write(p[i : i+1])
+		}
+		if errors.Is(err, os.ErrDeadlineExceeded) {
+			t.giveUp(errUnread)
+		}
+		if err != nil {
+			return i, err
+		}
+	}
+	return len(p), nil
+}
 
 // awaitTyped returns when QEMU has read all that was written to the socket of a console. QEMU reads only as fast as the
 // guest does, and discards the rest when the socket is closed.
@@ -39,7 +66,7 @@ func awaitTyped(ctx context.Context, console net.Conn, patience time.Duration) e
 			before, moved = queued, time.Now()
 		}
 		if queued > 0 && time.Since(moved) > patience {
-			return true, fault.New(fault.Deadline, "the guest does not read its console, so some input is lost")
+			return true, errUnread
 		}
 		return queued == 0, refused
 	})

@@ -7,6 +7,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -57,4 +58,13 @@ func TestAwaitTyped_ReportsAGuestThatDoesNotRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantRefusal(t, awaitTyped(t.Context(), near, 0), fault.Deadline, "does not read its console")
+}
+
+func TestTypist_GivesUpOnAGuestThatDoesNotRead(t *testing.T) {
+	near, _ := (&rig{t: t}).consolePair()
+	var cause error
+	if _, err := (typist{near, time.Millisecond, func(err error) { cause = err }}).Write(make([]byte, 1<<20)); err == nil {
+		t.Error("all input has been taken")
+	}
+	wantRefusal(t, cause, fault.Deadline, "does not read its console")
 }

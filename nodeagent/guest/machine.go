@@ -73,6 +73,8 @@ type Machine interface {
 	ConsolePath() string
 	// DialConsole connects to the guest's serial port.
 	DialConsole(ctx context.Context) (net.Conn, error)
+	// DialKeyboard is DialConsole without output. Each write must be one byte.
+	DialKeyboard(ctx context.Context) (net.Conn, error)
 	// LeaveServer makes the machine use the file of a lazy disk directly. If done is false, the caller
 	// tries again later.
 	LeaveServer(ctx context.Context, server string) (done bool, err error)

@@ -26,12 +26,18 @@ func (c Config) consoleArgument() string {
 }
 
 // DialConsole connects to the guest's serial port. QEMU serves one connection at a time. The caller must keep reading,
-// or the guest's output stalls.
+// or the guest's output stalls, and its log repeats bytes; see DialKeyboard.
 func (m *Machine) DialConsole(ctx context.Context) (net.Conn, error) {
-	path := m.state.Config.consoleSocketPath()
-	if _, err := os.Stat(path); m.state.Foreign != nil || errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("guest %s: %w: its console takes no input, because it was adopted or started by an "+
+	if err := m.takesInput(); err != nil {
+		return nil, err
+	}
+	return m.dialPort(ctx, m.state.Config.consoleSocketPath())
+}
+
+func (m *Machine) takesInput() error {
+	if _, err := os.Stat(m.state.Config.consoleSocketPath()); m.state.Foreign != nil || errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("guest %s: %w: its console takes no input, because it was adopted or started by an "+
 			"earlier version", m.Name(), vmm.ErrUnsupported)
 	}
-	return m.dialPort(ctx, path)
+	return nil
 }

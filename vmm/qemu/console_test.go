@@ -4,6 +4,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -54,4 +55,25 @@ func TestConsole_TakesInputAndLogsWithOrWithoutAReader(t *testing.T) {
 		}
 	}
 	awaitLines(t, m, m.ConsolePath(), "!IBM123", 1)
+}
+
+func TestKeyboard_LeavesTheLogExact(t *testing.T) {
+	c := smallConfig(t, "a")
+	c.Kernel, c.Disks = "", []qemu.Disk{{Name: "d", Path: echoDisk(t), Format: qemu.Raw}}
+	m := launch(t, c)
+	must(t, m.Continue(t.Context()))
+	awaitLines(t, m, m.ConsolePath(), "!", 1)
+	want := "!"
+	for range 3 {
+		keyboard, err := m.DialKeyboard(t.Context())
+		must(t, err)
+		must(t, keyboard.SetDeadline(time.Now().Add(budget)))
+		for _, key := range []byte(strings.Repeat("HAL", 1000)) {
+			_, err = keyboard.Write([]byte{key})
+			must(t, err)
+		}
+		want += strings.Repeat("IBM", 1000)
+		awaitLines(t, m, m.ConsolePath(), want, 1)
+		must(t, keyboard.Close())
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -114,5 +115,17 @@ func TestBegin_MarksALogThatGetsNoReserve(t *testing.T) {
 	must(t, consolelog.Begin(log.Name(), limit))
 	if free(); !marked(t, log) {
 		t.Error("the log is not marked")
+	}
+}
+
+func TestWatch_AnnouncesAWrite(t *testing.T) {
+	path := t.TempDir() + "/log"
+	must(t, os.WriteFile(path, nil, 0o600))
+	written := consolelog.Watch(t.Context(), path)
+	must(t, os.WriteFile(path, []byte("x"), 0o600))
+	select {
+	case <-written:
+	case <-time.After(time.Minute):
+		t.Error("nothing was announced")
 	}
 }
