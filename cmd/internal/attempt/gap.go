@@ -34,7 +34,8 @@ func (w *watcher) outputLost() error {
 	if w.told { // a checkpoint may be newer than the status, and would never print it again
 		return fault.WithHint(w.gap, "the guests have finished, so check their output; to repeat the work, use --fresh")
 	}
-	return fault.WithHint(w.gap, "once that is mended, a job with the same key continues from the newest checkpoint")
+	return fault.WithHint(w.gap,
+		"once that is mended, a job with the same key continues from the newest checkpoint, if there is one")
 }
 
 // judgeOutput corrects the result of an attempt whose consoles are its output. The watcher must have stopped.

@@ -36,6 +36,7 @@ func (r *runner) recallGap(restarted bool) {
 		r.forgetNote(gapNote)
 	} else if gap := r.earlierGap(); gap != "" {
 		r.env.Notice("the work goes on, but cannot end with status 0, because in an earlier attempt %s", gap)
+		r.env.Notice("if a line with fermata-exit was lost, this job waits for it in vain; %s", anew)
 	}
 }
 
