@@ -111,6 +111,7 @@ func (a *Agent) attachConsole(ctx context.Context, g *guest.Guest, stream attach
 		return guest.MachineFault(err)
 	}
 	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // a stalled caller must not keep it over a rollback
 	log, err := os.Stat(g.Machine.ConsolePath())
 	if err == nil {
 		err = stream.Send(first)

@@ -14,7 +14,7 @@ import (
 	"fermata/vmm/qmp"
 )
 
-// hangUpTime is how long QEMU may take to lose the previous connection to a console.
+// hangUpTime is how long QEMU may take to answer, and to lose the previous connection to a console.
 const hangUpTime = 30 * time.Second
 
 // DialKeyboard is like DialConsole, but only for input. The caller must write one byte at a time, because QEMU
@@ -49,12 +49,17 @@ func (m *Machine) addToConsole(ctx context.Context, socket *os.File) error {
 	const name = "keyboard"
 	begun := time.Now()
 	return wait.Backoff(ctx, time.Millisecond, 100*time.Millisecond, func() (bool, error) {
+		// A cancelled write would close the monitor's connection, which a checkpoint may be using.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), hangUpTime)
+		defer cancel()
 		if err := m.monitor.GetFD(ctx, name, socket); err != nil {
 			return true, err
 		}
 		err := m.monitor.Execute(ctx, "add_client", map[string]string{"protocol": "console", "fdname": name}, nil)
 		if _, refused := errors.AsType[*qmp.Error](err); refused && time.Since(begun) < hangUpTime {
 			return false, nil
+		} else if refused {
+			err = fmt.Errorf("another program may be connected to it: %w", err)
 		}
 		return true, err
 	})
