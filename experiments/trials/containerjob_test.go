@@ -107,7 +107,9 @@ func (j containerJobs) pauseAt(line string, args []string, patterns ...string) {
 func TestLong_Container_JobKeepsItsImage(t *testing.T) {
 	j := newContainerJobs(t)
 	image := j.writeImage("old")
-	const script = `echo "begun in $PWD with $1 and $(pidof sleep)"
+	// The entry point must not run. Its argument tells it from the sleeps of the job's own scripts.
+	const script = `entry=$(for p in $(pidof sleep); do xargs -0 </proc/$p/cmdline; done 2>/dev/null | grep 4711)
+echo "begun in $PWD with $1 and $entry"
 until [ -e /tmp/go-on ]; do sleep 0.2; done; cat data >result; tail /dev/zero; exit 0`
 	j.check(errors.Join(os.WriteFile(j.home+"/solve.sh", []byte(script), 0o644), os.Mkdir(j.home+"/inputs", 0o755)))
 	args := []string{
