@@ -8,6 +8,7 @@ import (
 	"hash/fnv"
 	"maps"
 	"slices"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
@@ -16,6 +17,7 @@ import (
 	"fermata/imageio/repository"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/wait"
 )
 
 // Sizes of the fake guests' memory, in pages.
@@ -336,8 +338,10 @@ func (a *Agent) ReadConsole(req *api.ConsoleRequest, stream grpc.ServerStreaming
 	if err := stream.Send(&api.ConsoleChunk{Data: text[min(req.GetOffset(), uint64(len(text))):]}); err != nil {
 		return err
 	}
-	if req.GetFollow() {
-		<-stream.Context().Done()
+	if epoch := a.Epoch(req.GetCluster()); req.GetFollow() { // until the incarnation ends
+		_ = wait.Until(stream.Context(), 10*time.Millisecond, func() (bool, error) {
+			return a.Epoch(req.GetCluster()) != epoch, nil
+		})
 	}
 	return nil
 }

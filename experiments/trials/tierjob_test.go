@@ -1,6 +1,8 @@
 package trials
 
 import (
+	"cmp"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -39,8 +41,8 @@ type batchJob struct {
 	end func() int
 }
 
-// submit runs a job as an ordinary user, until it has taken a transient checkpoint.
-func (r *rig) submit(id, spec string) batchJob {
+// submit runs a job as an ordinary user, until it has taken a transient checkpoint. stdout may be nil.
+func (r *rig) submit(id, spec string, stdout *os.File) batchJob {
 	r.Helper()
 	hook := func(args ...string) {
 		for _, node := range []string{"n1", "n2"} {
@@ -57,7 +59,7 @@ func (r *rig) submit(id, spec string) batchJob {
 	cmd.Dir, cmd.Env = r.Dir, append(os.Environ(), "FERMATA_JOBS_DIR="+filepath.Join(r.Dir, "nodes", "n1", "jobs"))
 	output, err := os.Create(filepath.Join(r.Dir, "job.out"))
 	r.check(err)
-	cmd.Stdout, cmd.Stderr = output, output
+	cmd.Stdout, cmd.Stderr = cmp.Or(stdout, output), output
 	r.check(cmd.Start())
 	r.check(output.Close())
 	job := batchJob{cmd, sync.OnceValue(func() int {
@@ -99,7 +101,7 @@ func TestTier_JobsLeaveNothing(t *testing.T) {
 
 	var drained string
 	r.part("killed", func(r *rig) {
-		job := r.submit("1", spec)
+		job := r.submit("1", spec, nil)
 		begun, newest := time.Now(), r.tierStatus().GetNewestId()
 		r.check(job.Process.Kill())
 		job.end()
@@ -114,7 +116,7 @@ func TestTier_JobsLeaveNothing(t *testing.T) {
 	})
 	r.part("time is up", func(r *rig) {
 		begun := time.Now()
-		job := r.submit("2", spec)
+		job := r.submit("2", spec, nil)
 		if from := r.awaitEvent(history.Restart+history.Done, begun).Operation.CheckpointID; from != drained {
 			r.Errorf("the job continues from %s, want %s", from, drained)
 		}
@@ -128,8 +130,27 @@ func TestTier_JobsLeaveNothing(t *testing.T) {
 			r.Errorf("checkpoints %v, want one after epoch %d", all, newest)
 		}
 	})
+	r.part("time is up behind a full pipe", func(r *rig) {
+		pipe, stdout, err := os.Pipe()
+		r.check(err)
+		defer pipe.Close()
+		job := r.submit("3", spec, stdout)
+		r.check(stdout.Close())
+		const flood = `seq -f 'line %0100.0f' 50000 | tee -a "$0"/nodes/*/state/guests/*/console.log >/dev/null`
+		r.check(run(r.Context(), "sh", "-c", flood, r.Dir))
+		r.check(job.Process.Signal(syscall.SIGUSR1))
+		r.until("the consoles to be removed", func() bool {
+			left, err := filepath.Glob(r.Dir + "/nodes/*/state/guests/*/console.log")
+			return err == nil && len(left) == 0
+		})
+		text, err := io.ReadAll(pipe)
+		r.check(err)
+		if status, lines := job.end(), strings.Count(string(text), ": line "); status != paused || lines != 100_000 {
+			r.Errorf("exit status %d and %d lines, want %d and all 100,000", status, lines, paused)
+		}
+	})
 	r.part("finished", func(r *rig) {
-		job := r.submit("3", spec)
+		job := r.submit("4", spec, nil)
 		r.check(run(r.Context(), "sh", "-c", `echo fermata-exit 0 | tee -a "$0"/nodes/*/state/guests/*/console.log`, r.Dir))
 		if status := job.end(); status != 0 {
 			r.Errorf("exit status %d, want 0", status)

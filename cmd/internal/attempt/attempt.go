@@ -142,6 +142,8 @@ type attempt struct {
 	saved bool          // the cluster has a checkpoint of this attempt
 	left  bool          // the guests have had to leave their nodes, and their consoles may be gone
 
+	terminated time.Time // when the batch system first said so
+
 	waitsWith string // the checkpoint with which the coordinator has taken the cluster off a node that leaves
 
 	askAgain   time.Time // for the end
@@ -313,6 +315,9 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 			a.askEnd(ctx)
 			continue
 		}
+		if warning == Terminate {
+			a.terminated = time.Now()
+		}
 		if warned = warning == Walltime && a.Stay; !warned {
 			a.showLast(ctx, work, warning)
 			work.stop() // first, so that the checkpoint contains all output that was shown
@@ -323,7 +328,10 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 		if lost := w.outputLost(); lost != nil {
 			return Result{}, lost
 		}
-		if a.save(ctx, warning); !warned {
+		if stopped := a.save(ctx, warning); !warned {
+			if stopped {
+				a.awaitBacklog(ctx, w)
+			}
 			return a.paused(warning, w), nil
 		}
 	}
@@ -413,10 +421,10 @@ func (a *attempt) lookWithin(ctx context.Context, budget time.Duration) {
 
 // save takes the last checkpoint. At the end of its time, the job keeps a third of the margin to leave. If it
 // is warned of an end that it does not know, it tries for as long as Patience allows.
-func (a *attempt) save(ctx context.Context, why Warning) {
+func (a *attempt) save(ctx context.Context, why Warning) (stopped bool) {
 	if why == Lost {
 		a.Notice("the job's processes on its nodes have ended")
-		return
+		return false
 	}
 	a.Notice("taking a last checkpoint, because %s", reasons[why])
 	tries, until := hurriedTries, time.Now() // it gives up when it has used both
@@ -445,7 +453,7 @@ func (a *attempt) save(ctx context.Context, why Warning) {
 	if result.GetCheckpoint() == nil {
 		a.Notice("the last checkpoint has failed: %v", cmp.Or(last, err, ctx.Err()))
 		a.look(context.WithoutCancel(ctx)) // an automatic one may have succeeded meanwhile
-		return
+		return false
 	}
 	a.saved = true
 	a.Notice("took %s in %s", result.GetCheckpoint().GetId(), time.Since(asked).Round(time.Millisecond))
@@ -455,6 +463,7 @@ func (a *attempt) save(ctx context.Context, why Warning) {
 	if why := result.GetCheckpoint().GetNotFinal(); why != "" {
 		a.Notice("it was not final, so the next attempt may repeat some work: %s", why)
 	}
+	return result.GetCheckpoint().GetStopped()
 }
 
 var reasons = map[Warning]string{
@@ -472,7 +481,9 @@ func later(a, b time.Time) time.Time {
 // paused returns the result of an attempt that has to leave. Its guests may have finished meanwhile.
 func (a *attempt) paused(why Warning, w *watcher) Result {
 	a.left = true
-	w.endIfTold() // the last checkpoint may be newer than a guest's status, which it would never print again
+	if status, told := w.toldStatus(); told { // the last checkpoint may be newer, and would never print it again
+		return Result{Outcome: Finished, Status: status}
+	}
 	select {
 	case end := <-w.ended:
 		if end.err == nil {

@@ -19,9 +19,9 @@ type hesitant struct {
 }
 
 func (h hesitant) Console(
-	ctx context.Context, _ *api.ConsoleRequest, _ ...grpc.CallOption,
+	ctx context.Context, req *api.ConsoleRequest, _ ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
-	return &begunLine{ctx: ctx, read: h.read}, nil
+	return &begunLine{ctx: ctx, read: h.read, sent: req.GetOffset() > 0}, nil
 }
 
 type begunLine struct {

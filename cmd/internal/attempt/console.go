@@ -43,16 +43,12 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 	if epoch == 0 { // the guest's node has not answered
 		return
 	}
-	if c.done != nil {
-		if epoch != c.epoch {
-			c.stop()
-			<-c.done
-		}
-		select {
-		case <-c.done:
-		default:
+	if c.isCopying() {
+		if epoch == c.epoch {
 			return
 		}
+		c.stop()
+		<-c.done
 	}
 	if epoch != c.epoch {
 		c.epoch, c.offset, c.line, c.exits, c.complete, c.hasTold = epoch, 0, nil, exitFinder{}, false, false
@@ -63,7 +59,9 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 	ctx, stop := context.WithCancel(ctx)
 	done, dead := make(chan struct{}), g.GetState() == api.GuestState_GUEST_STATE_DEAD
 	c.stop, c.done = stop, done
+	c.backlog.open.Add(1)
 	copying.Go(func() {
+		defer c.backlog.open.Add(-1)
 		defer close(done)
 		defer stop()
 		// After an error, the next look begins again.
@@ -71,6 +69,15 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 			c.flush()
 		}
 	})
+}
+
+func (c *console) isCopying() bool {
+	select {
+	case <-c.done:
+		return false
+	default:
+		return c.done != nil
+	}
 }
 
 // finish copies what is left of the console. On error some output may be missing, and another call may get it.
@@ -108,13 +115,17 @@ func cutShort(err error) bool {
 // copy copies the console from offset on, until it ends.
 func (c *console) copy(ctx context.Context, conn Conn, follow bool) (err error) {
 	req := &api.ConsoleRequest{Cluster: c.cluster, Guest: c.guest, Offset: c.offset, Follow: follow}
+	late := false
 	c.offset, err = remote.ReadConsole(ctx, conn, req, func(data []byte, gap remote.Gap) error {
 		if err := gap.Err(c.guest); err != nil {
 			c.miss(err)
 		}
-		c.add(data)
+		late = c.backlog.write(func() { c.add(data) })
 		return nil
 	})
+	if follow && late && err != nil { // it was behind, and its console cannot be opened again
+		c.miss(errBacklog)
+	}
 	return err
 }
 

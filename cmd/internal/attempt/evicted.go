@@ -20,6 +20,7 @@ func (a *attempt) evicted(ctx context.Context, w *watcher) Result {
 	a.look(ctx)
 	a.Notice("%v, so the guests were saved as %s and stopped", errEvicted, cmp.Or(a.waitsWith, "a checkpoint"))
 	a.saved = true
+	a.awaitBacklog(ctx, w)
 	result := a.paused(Walltime, w)
 	result.Evicted = true
 	return result

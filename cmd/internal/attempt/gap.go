@@ -3,6 +3,8 @@ package attempt
 import (
 	"cmp"
 	"context"
+	"slices"
+	"sync"
 	"time"
 
 	"fermata/protocol/fault"
@@ -40,11 +42,11 @@ func (w *watcher) outputLost() error {
 
 // judgeOutput corrects the result of an attempt whose consoles are its output. The watcher must have stopped.
 func (a *attempt) judgeOutput(ctx context.Context, w *watcher, result Result) (Result, error) {
-	if result.Outcome == Finished && result.Status == 0 {
+	if result.Status == 0 {
 		a.readRest(ctx, w)
-		w.mu.Lock()
-		result.Status = w.status
-		w.mu.Unlock()
+		if status, told := w.toldStatus(); told {
+			result = Result{Outcome: Finished, Status: status, Evicted: result.Evicted}
+		}
 	}
 	if lost := w.outputLost(); lost != nil && result.Status == 0 {
 		return Result{}, lost
@@ -54,26 +56,46 @@ func (a *attempt) judgeOutput(ctx context.Context, w *watcher, result Result) (R
 	return result, nil
 }
 
-// readRest copies what the consoles have by now. One that cannot be read is a gap, unless its guest has printed its
-// status or has left its node.
+// readRest copies what the consoles have by now. One that cannot be read to its end is a gap, unless its guest has
+// printed its status, or has had to leave its node and delivers nothing.
 func (a *attempt) readRest(ctx context.Context, w *watcher) {
 	ctx, stop := a.untilLeaving(ctx)
 	defer stop()
-	var optional []*console
-	patience := a.Patience
+	var required, optional []*console
 	for _, c := range w.inOrder() {
 		if c.hasTold || a.left {
 			optional = append(optional, c)
-		} else if err := a.readOut(ctx, c, patience); err != nil {
+		} else {
+			required = append(required, c)
+		}
+	}
+	patience := a.Patience
+	for _, c := range append(required, a.glanceAt(ctx, optional)...) {
+		if err := a.readOut(ctx, c, patience); err != nil {
 			w.miss(fault.New(fault.Aborted, "the last output of guest %s cannot be read: %v", c.guest, err))
 			patience = 0
 		}
 	}
+}
+
+// glanceAt copies consoles that may be gone, for a second. It returns those that have more, and have told no status.
+func (a *attempt) glanceAt(ctx context.Context, all []*console) (behind []*console) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	for _, c := range optional {
-		_ = a.readOut(ctx, c, 0)
-	}
+	behind = make([]*console, len(all))
+	_ = a.call(ctx, func(conn Conn) error { // without a coordinator, none delivers
+		var reading sync.WaitGroup // together, because one node may hang
+		for i, c := range all {
+			reading.Go(func() {
+				if from := c.offset; !c.complete && c.copyRest(ctx, conn) != nil && c.offset > from && !c.hasTold {
+					behind[i] = c
+				}
+			})
+		}
+		reading.Wait()
+		return nil
+	})
+	return slices.DeleteFunc(behind, func(c *console) bool { return c == nil })
 }
 
 // readOut copies the rest of a console. It gives up when it has made no progress for so long.
@@ -95,8 +117,12 @@ func (a *attempt) readOut(ctx context.Context, c *console, patience time.Duratio
 }
 
 // untilLeaving returns a context that ends one poll after the batch system has ended the job, or after half of the
-// job's remaining time.
+// job's remaining time. A job that is being terminated already has until callBudget after that warning, which is half
+// of Slurm's default KillWait.
 func (a *attempt) untilLeaving(ctx context.Context) (context.Context, context.CancelFunc) {
+	if !a.terminated.IsZero() { // each of the job's processes repeats the warning
+		return context.WithTimeout(ctx, max(a.Poll, time.Until(a.terminated.Add(callBudget))))
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	var late <-chan time.Time
 	if !a.end.IsZero() {

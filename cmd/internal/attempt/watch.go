@@ -33,6 +33,7 @@ type watcher struct {
 	consoles map[string]*console // by guest; it belongs to run until that returns
 
 	writing sync.Mutex // serialises writes to Console
+	backlog backlog
 
 	mu     sync.Mutex
 	told   bool  // a guest has printed its status; guarded by mu
@@ -64,14 +65,11 @@ func (w *watcher) tell(status int) {
 	w.told, w.status = true, cmp.Or(w.status, status)
 }
 
-// endIfTold reports the ending at once if a guest has printed its status.
-func (w *watcher) endIfTold() {
+// toldStatus returns the job's status, if a guest has printed one.
+func (w *watcher) toldStatus() (status int, told bool) {
 	w.mu.Lock()
-	told := w.told
-	w.mu.Unlock()
-	if told {
-		w.end(ending{})
-	}
+	defer w.mu.Unlock()
+	return w.status, w.told
 }
 
 // end reports an ending, unless one has been reported. A status that a guest has printed replaces it.
@@ -155,6 +153,9 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, answered func()) error
 		if ended {
 			// A guest may have printed a status just before it powered off.
 			for _, g := range c.GetGuests() {
+				if isLeaving(c) && w.consoles[g.Name].isCopying() { // no other stream would get the rest
+					continue
+				}
 				if err := w.consoles[g.Name].finish(ctx, conn); err != nil && e.err == nil {
 					return false, err
 				}
