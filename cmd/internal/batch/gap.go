@@ -13,19 +13,25 @@ import (
 // no attempt that continues them ends with status 0.
 const gapNote = "gap.json"
 
+// gaps is what an attempt knows of missing output.
+type gaps struct {
+	earlier string // the note that it has found when it continued a checkpoint
+	unnoted error  // its own gap, if the note could not be written
+}
+
 // noteGap writes the note at once, because the attempt may be killed.
 func (r *runner) noteGap(gap error) {
 	if jobstate.Save(r.notes, gapNote, gap.Error()) != nil {
-		r.unnotedGap = gap
+		r.gaps.unnoted = gap
 	}
 }
 
 // noteGapAgain is for when the guests have freed their space, which the note may have lacked.
 func (r *runner) noteGapAgain() {
-	if r.unnotedGap == nil {
+	if r.gaps.unnoted == nil {
 		return
 	}
-	if err := jobstate.Save(r.notes, gapNote, r.unnotedGap.Error()); err != nil {
+	if err := jobstate.Save(r.notes, gapNote, r.gaps.unnoted.Error()); err != nil {
 		r.env.Notice("a job that continues this one will not know that output may be missing: %v", err)
 	}
 }
@@ -34,24 +40,23 @@ func (r *runner) noteGapAgain() {
 func (r *runner) recallGap(restarted bool) {
 	if !restarted {
 		r.forgetNote(gapNote)
-	} else if gap := r.earlierGap(); gap != "" {
-		r.env.Notice("the work goes on, but cannot end with status 0, because in an earlier attempt %s", gap)
+	} else if r.gaps.earlier = r.readGap(); r.gaps.earlier != "" {
+		r.env.Notice("the work goes on, but cannot end with status 0, because in an earlier attempt %s", r.gaps.earlier)
 		r.env.Notice("if a line with fermata-exit was lost, this job waits for it in vain; %s", anew)
 	}
 }
 
 // statusAfterGap returns the status of a job whose guests have ended with 0.
 func (r *runner) statusAfterGap() int {
-	gap := r.earlierGap()
-	if gap == "" {
+	if r.gaps.earlier == "" {
 		return 0
 	}
-	r.env.Notice("the guests have finished, but check their output, because in an earlier attempt %s", gap)
+	r.env.Notice("the guests have finished, but check their output, because in an earlier attempt %s", r.gaps.earlier)
 	return fault.NoSpace.ExitCode()
 }
 
-// earlierGap returns the note, or "" if there is none.
-func (r *runner) earlierGap() string {
+// readGap returns the note, or "" if there is none.
+func (r *runner) readGap() string {
 	if r.script.Command != nil {
 		return ""
 	}

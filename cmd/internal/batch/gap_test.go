@@ -3,6 +3,7 @@ package batch
 import (
 	"errors"
 	"io"
+	"os"
 	"testing"
 
 	"fermata/cmd/internal/attempt"
@@ -29,4 +30,14 @@ func TestGap_OutlastsAllButABoot(t *testing.T) {
 	wantNoNotes(t)
 	hasGap()
 	ends(false, 0, 0)
+}
+
+func TestGap_IsNotSuspectedInWorkThatHasBooted(t *testing.T) {
+	t.Chdir(t.TempDir())
+	r := attemptOf(t, "7", 0, io.Discard)
+	must(t, r.began(false))
+	must(t, os.MkdirAll(r.notes.Path(gapNote), 0o700)) // reading it fails
+	if err := r.conclude(t.Context(), attempt.Result{}, nil); err != nil {
+		t.Errorf("the job has ended with %v", err)
+	}
 }

@@ -105,7 +105,7 @@ type runner struct {
 	preempted      func(context.Context) bool                // nil: unknown
 	suspended      func(ctx context.Context, id string) bool // likewise, for any job
 
-	unnotedGap error // see noteGap
+	gaps gaps
 }
 
 func (r *runner) addFlags(c *cobra.Command) {
