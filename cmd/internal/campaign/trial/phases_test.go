@@ -99,3 +99,11 @@ func TestLoadAlone_WaitsOnlyForAnswers(t *testing.T) {
 		t.Errorf("%+v, %v", got.Loads, err)
 	}
 }
+
+func TestTypedLoad_IsNotOverdueIfItsAnswerMayBeLost(t *testing.T) {
+	t.Parallel()
+	w := withLogins(t)
+	w.incomplete = true
+	const load = "load: [{in: a, type: tpyo, expect: done, timeout: 5s, check: true, overdue: fail}]"
+	w.want(open, "may lack output", passes+load, "{kind: flip, guests: a, phase: 1}")
+}

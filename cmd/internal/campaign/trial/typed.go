@@ -49,6 +49,9 @@ func (l typedLoad) await(ctx context.Context) result {
 	})()
 	r := l.scan(ctx, l.step, t, nil)
 	if r.verdict == outcome.Inconclusive && errors.Is(context.Cause(ctx), errSilent) {
+		if !r.halted { // the console may lack the answer
+			return r
+		}
 		return overdue(l.step, "the console has not shown "+verdict.Quote(l.step.Expect.String()), r.output)
 	}
 	if ctx.Err() != nil && r.verdict == outcome.Inconclusive { // the node may not have passed on the last lines yet
