@@ -61,11 +61,18 @@ func Guard(path string, limit int64) error {
 	if err := unix.Fstat(fd, &file); err != nil {
 		return err
 	}
-	left := file.Blocks*512 - (file.Size - max(trimmed, 0))
+	var system unix.Statfs_t
+	if err := unix.Fstatfs(fd, &system); err != nil {
+		return err
+	}
+	var left int64
+	if slices.Contains(reserving, system.Type) { // others may count replicas and padding as blocks
+		left = file.Blocks*512 - (file.Size - max(trimmed, 0))
+	}
 	if left >= reserve-reserve/8 {
 		return nil
 	}
-	err = allocate(fd, file.Size, reserve)
+	err = allocate(fd, &system, file.Size, reserve)
 	if fault.ClassOf(err) == fault.NoSpace && left < reserve/2 {
 		return errors.Join(err, Mark(f))
 	}
@@ -84,11 +91,7 @@ func GuardFirst(output []string, limit int64) error {
 }
 
 // allocate reserves space. Where that is impossible, it only checks that the disk has so much.
-func allocate(fd int, from, bytes int64) error {
-	var system unix.Statfs_t
-	if err := unix.Fstatfs(fd, &system); err != nil {
-		return err
-	}
+func allocate(fd int, system *unix.Statfs_t, from, bytes int64) error {
 	if slices.Contains(reserving, system.Type) {
 		var err error = unix.EINTR
 		for errors.Is(err, unix.EINTR) {

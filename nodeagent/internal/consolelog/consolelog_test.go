@@ -108,6 +108,22 @@ func TestGuard_MarksALogBeforeAWriteFails(t *testing.T) {
 	}
 }
 
+func TestGuard_TakesNoBlocksOfAnotherFileSystemForAReserve(t *testing.T) {
+	disk, merged := t.TempDir()+"/disk", t.TempDir()+"/merged"
+	mounttest.Mount(t, "tmpfs", disk, "size=16m")
+	for _, name := range []string{"/lower", "/upper", "/work"} {
+		must(t, os.Mkdir(disk+name, 0o700))
+	}
+	mounttest.Mount(t, "overlay", merged, "lowerdir="+disk+"/lower,upperdir="+disk+"/upper,workdir="+disk+"/work")
+	log, err := os.Create(merged + "/log")
+	must(t, err)
+	defer log.Close()
+	must(t, unix.Fallocate(int(log.Fd()), unix.FALLOC_FL_KEEP_SIZE, 2*limit, limit)) // blocks that take no output
+	if fill(t, log); !marked(t, log) {
+		t.Error("the log is not marked, although its next write would fail")
+	}
+}
+
 func TestBegin_MarksALogThatGetsNoReserve(t *testing.T) {
 	log := newLog(t, "")
 	must(t, log.Truncate(0))
