@@ -48,7 +48,10 @@ class Cluster:
         self._program.call("cluster", "wait", selection, *_duration("--timeout", timeout))
 
     def console(self, guest: str) -> str:
-        """Returns the output of a guest's console since its start or the last rollback."""
+        """Returns the output of a guest's console since its start or the last rollback.
+
+        Raises an error if the guest's node has had no room for all of it.
+        """
         return self._program.run("cluster", "console", self.name, guest).text()
 
     def checkpoint(self, label: str = "") -> str:
