@@ -123,6 +123,22 @@ func (l *slowLog) start(t *testing.T, changes ...func(*attempt.Config)) *job {
 	return j
 }
 
+// evict returns such a job after one of its nodes has left.
+func (l *slowLog) evict(t *testing.T) *job {
+	t.Helper()
+	j := l.start(t, func(c *attempt.Config) {
+		notice := c.Notice
+		c.Notice = func(format string, args ...any) {
+			if notice(format, args...); strings.Contains(format, "were saved") {
+				close(l.leaving)
+			}
+		}
+	})
+	l.gone.Store(true)
+	j.site.leave(j.nodes[1])
+	return j
+}
+
 func (l *slowLog) wantAll(j *job, want attempt.Result) {
 	j.site.t.Helper()
 	if result, err := j.wait(); err != nil || result != want {
@@ -167,11 +183,7 @@ func TestRun_CopiesItsBacklogBeforeItLeaves(t *testing.T) {
 	t.Run("evicted", func(t *testing.T) {
 		t.Parallel()
 		log := newSlowLog("")
-		j := log.start(t)
-		log.gone.Store(true)
-		j.site.leave(j.nodes[1])
-		close(log.leaving)
-		log.wantAll(j, attempt.Result{Outcome: attempt.Paused, Evicted: true})
+		log.wantAll(log.evict(t), attempt.Result{Outcome: attempt.Paused, Evicted: true})
 	})
 }
 
@@ -200,4 +212,12 @@ func TestRun_NotesAGapIfItCannotWaitForItsBacklog(t *testing.T) {
 	if len(noted) == 0 {
 		t.Error("the next attempt will not know of the gap")
 	}
+}
+
+func TestEvicted_WaitsNoLongerForItsBacklogThanItsNode(t *testing.T) {
+	t.Parallel()
+	log := newSlowLog("")
+	log.lines = strings.SplitAfter(strings.Repeat("line\n", 100_000), "\n")
+	_, err := log.evict(t).wait()
+	wantClass(t, err, fault.NoSpace, "before its output had taken all lines")
 }
