@@ -142,7 +142,7 @@ type attempt struct {
 	saved bool          // the cluster has a checkpoint of this attempt
 	left  bool          // the guests have had to leave their nodes, and their consoles may be gone
 
-	terminated time.Time // when the job learnt of that, or of its eviction
+	terminated time.Time // when the job was told to terminate, or learnt of its eviction
 
 	waitsWith string // the checkpoint with which the coordinator has taken the cluster off a node that leaves
 
