@@ -63,9 +63,11 @@ func (a *attempt) readRest(ctx context.Context, w *watcher) {
 	defer stop()
 	var required, optional []*console
 	for _, c := range w.inOrder() {
-		if c.hasTold || a.left {
+		switch {
+		case c.complete:
+		case c.hasTold || a.left:
 			optional = append(optional, c)
-		} else {
+		default:
 			required = append(required, c)
 		}
 	}
@@ -80,6 +82,9 @@ func (a *attempt) readRest(ctx context.Context, w *watcher) {
 
 // glanceAt copies consoles that may be gone, for a second. It returns those that have more, and have told no status.
 func (a *attempt) glanceAt(ctx context.Context, all []*console) (behind []*console) {
+	if len(all) == 0 {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	behind = make([]*console, len(all))
@@ -87,7 +92,7 @@ func (a *attempt) glanceAt(ctx context.Context, all []*console) (behind []*conso
 		var reading sync.WaitGroup // together, because one node may hang
 		for i, c := range all {
 			reading.Go(func() {
-				if from := c.offset; !c.complete && c.copyRest(ctx, conn) != nil && c.offset > from && !c.hasTold {
+				if from := c.offset; c.copyRest(ctx, conn) != nil && c.offset > from && !c.hasTold {
 					behind[i] = c
 				}
 			})
@@ -100,9 +105,6 @@ func (a *attempt) glanceAt(ctx context.Context, all []*console) (behind []*conso
 
 // readOut copies the rest of a console. It gives up when it has made no progress for so long.
 func (a *attempt) readOut(ctx context.Context, c *console, patience time.Duration) error {
-	if c.complete {
-		return nil
-	}
 	offset, since := c.offset, time.Now()
 	return wait.Until(ctx, a.Poll, func() (bool, error) {
 		err := a.call(ctx, func(conn Conn) error { return c.copyRest(ctx, conn) })
