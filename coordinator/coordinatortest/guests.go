@@ -340,7 +340,7 @@ func (a *Agent) ReadConsole(req *api.ConsoleRequest, stream grpc.ServerStreaming
 	}
 	if epoch := a.Epoch(req.GetCluster()); req.GetFollow() { // until the incarnation ends
 		_ = wait.Until(stream.Context(), 10*time.Millisecond, func() (bool, error) {
-			return a.Epoch(req.GetCluster()) != epoch, nil
+			return a.Epoch(req.GetCluster()) != epoch || len(a.Guests(req.GetCluster())) == 0, nil
 		})
 	}
 	return nil

@@ -2,6 +2,7 @@ package trials
 
 import (
 	"cmp"
+	"errors"
 	"io"
 	"os"
 	"os/exec"
@@ -149,8 +150,18 @@ func TestTier_JobsLeaveNothing(t *testing.T) {
 			r.Errorf("exit status %d and %d lines, want %d and all 100,000", status, lines, paused)
 		}
 	})
-	r.part("finished", func(r *rig) {
+	r.part("time is up while the coordinator is replaced", func(r *rig) {
 		job := r.submit("4", spec, nil)
+		pid, err := r.CoordinatorPID()
+		r.check(err)
+		heal, err := r.Lose(pid)
+		r.check(errors.Join(err, job.Process.Signal(syscall.SIGUSR1), heal()))
+		if status := job.end(); status != paused { // its consoles have lost their streams, but no line
+			r.Errorf("exit status %d, want %d", status, paused)
+		}
+	})
+	r.part("finished", func(r *rig) {
+		job := r.submit("5", spec, nil)
 		r.check(run(r.Context(), "sh", "-c", `echo fermata-exit 0 | tee -a "$0"/nodes/*/state/guests/*/console.log`, r.Dir))
 		if status := job.end(); status != 0 {
 			r.Errorf("exit status %d, want 0", status)

@@ -142,6 +142,7 @@ type attempt struct {
 	saved bool          // the cluster has a checkpoint of this attempt
 	left  bool          // the guests have had to leave their nodes, and their consoles may be gone
 
+	stopped    bool      // the guests have been stopped, so their consoles are gone
 	terminated time.Time // when the job was told to terminate, or learnt of its eviction
 
 	waitsWith string // the checkpoint with which the coordinator has taken the cluster off a node that leaves
@@ -294,7 +295,7 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 			if end.err != nil && a.isEvicted(ctx) { // which the work may have noticed first
 				return a.evicted(ctx, w), nil
 			}
-			return a.workEnded(ctx, end)
+			return a.workEnded(ctx, w, end)
 		case c := <-w.seen:
 			a.note(c)
 			work.note(c)
@@ -322,16 +323,14 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 			a.showLast(ctx, work, warning)
 			work.stop() // first, so that the checkpoint contains all output that was shown
 			if len(work.ended) > 0 && warning != Lost {
-				return a.workEnded(ctx, <-work.ended)
+				return a.workEnded(ctx, w, <-work.ended)
 			}
 		}
 		if lost := w.outputLost(); lost != nil {
 			return Result{}, lost
 		}
-		if stopped := a.save(ctx, warning); !warned {
-			if stopped {
-				a.awaitBacklog(ctx, w)
-			}
+		if a.save(ctx, w, warning); !warned {
+			a.awaitBacklog(ctx, w)
 			return a.paused(warning, w), nil
 		}
 	}
@@ -372,6 +371,7 @@ func (a *attempt) askEnd(ctx context.Context) {
 
 func (a *attempt) note(c *api.Cluster) {
 	a.first, a.waitsWith = cmp.Or(a.first, c), cmp.Or(c.GetWaitsWith(), a.waitsWith)
+	a.stopped = a.stopped || isLeaving(c)
 	a.cost = time.Duration(c.GetSchedule().GetBoundMs()) * time.Millisecond
 	a.saved = a.saved || c.GetSchedule().GetLastUnixNs() != a.first.GetSchedule().GetLastUnixNs()
 	s := c.GetSchedule()
@@ -421,10 +421,10 @@ func (a *attempt) lookWithin(ctx context.Context, budget time.Duration) {
 
 // save takes the last checkpoint. At the end of its time, the job keeps a third of the margin to leave. If it
 // is warned of an end that it does not know, it tries for as long as Patience allows.
-func (a *attempt) save(ctx context.Context, why Warning) (stopped bool) {
+func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 	if why == Lost {
 		a.Notice("the job's processes on its nodes have ended")
-		return false
+		return
 	}
 	a.Notice("taking a last checkpoint, because %s", reasons[why])
 	tries, until := hurriedTries, time.Now() // it gives up when it has used both
@@ -444,7 +444,12 @@ func (a *attempt) save(ctx context.Context, why Warning) (stopped bool) {
 	var last error
 	err := wait.Until(ctx, a.Poll, func() (bool, error) {
 		var err error
-		result, err = a.await(ctx, func(c Conn) remote.Operation { return remote.Request(c.TakeCheckpoint, req) })
+		result, err = a.await(ctx, func(c Conn) remote.Operation {
+			if req.ThenStop {
+				a.awaitStreams(ctx, w)
+			}
+			return remote.Request(c.TakeCheckpoint, req)
+		})
 		if tries--; err == nil || ctx.Err() == nil {
 			last = err
 		}
@@ -453,9 +458,9 @@ func (a *attempt) save(ctx context.Context, why Warning) (stopped bool) {
 	if result.GetCheckpoint() == nil {
 		a.Notice("the last checkpoint has failed: %v", cmp.Or(last, err, ctx.Err()))
 		a.look(context.WithoutCancel(ctx)) // an automatic one may have succeeded meanwhile
-		return false
+		return
 	}
-	a.saved = true
+	a.saved, a.stopped = true, a.stopped || result.GetCheckpoint().GetStopped()
 	a.Notice("took %s in %s", result.GetCheckpoint().GetId(), time.Since(asked).Round(time.Millisecond))
 	for _, warning := range result.GetCheckpoint().GetWarnings() {
 		a.Notice("warning: %s", warning)
@@ -463,7 +468,6 @@ func (a *attempt) save(ctx context.Context, why Warning) (stopped bool) {
 	if why := result.GetCheckpoint().GetNotFinal(); why != "" {
 		a.Notice("it was not final, so the next attempt may repeat some work: %s", why)
 	}
-	return result.GetCheckpoint().GetStopped()
 }
 
 var reasons = map[Warning]string{

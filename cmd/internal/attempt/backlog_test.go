@@ -1,6 +1,7 @@
 package attempt_test
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"io"
@@ -42,6 +43,9 @@ func newSlowLog(last string) *slowLog {
 }
 
 func (l *slowLog) Write(p []byte) (int, error) {
+	if bytes.HasPrefix(p, []byte(guests[0])) {
+		return len(p), nil
+	}
 	if l.output.Len() == 0 {
 		close(l.arrived)
 	}
@@ -78,13 +82,16 @@ func (c slowConn) TakeCheckpoint(
 }
 
 func (c slowConn) Console(
-	ctx context.Context, req *api.ConsoleRequest, _ ...grpc.CallOption,
+	ctx context.Context, req *api.ConsoleRequest, options ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
 	if req.GetGuest() == guests[0] && c.log.unsavable {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	if req.GetGuest() == guests[0] || c.log.gone.Load() {
+	if req.GetGuest() == guests[0] {
+		return c.Conn.Console(ctx, req, options...)
+	}
+	if c.log.gone.Load() {
 		return nil, fault.New(fault.NotFound, "no such console")
 	}
 	rest := strings.Join(c.log.lines, "")[req.GetOffset():]
@@ -196,7 +203,7 @@ func TestRun_FailsIfTheStreamOfItsBacklogBreaks(t *testing.T) {
 	j.site.await("the job is saved", func() bool { return j.said("took") })
 	close(log.leaving)
 	_, err := j.wait()
-	wantClass(t, err, fault.NoSpace, "before its output had taken all lines")
+	wantClass(t, err, fault.NoSpace, "the console of guest g2 may lack output")
 }
 
 func TestRun_NotesAGapIfItCannotWaitForItsBacklog(t *testing.T) {

@@ -19,16 +19,16 @@ type hesitant struct {
 }
 
 func (h hesitant) Console(
-	ctx context.Context, req *api.ConsoleRequest, _ ...grpc.CallOption,
+	ctx context.Context, req *api.ConsoleRequest, options ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
-	return &begunLine{ctx: ctx, read: h.read, sent: req.GetOffset() > 0}, nil
+	stream, err := h.Conn.Console(ctx, req, options...)
+	return &begunLine{ServerStreamingClient: stream, read: h.read, sent: req.GetOffset() > 0}, err
 }
 
 type begunLine struct {
-	grpc.ClientStream
-	ctx  context.Context
-	read func()
-	sent bool
+	grpc.ServerStreamingClient[api.ConsoleChunk] // ends with the guest
+	read                                         func()
+	sent                                         bool
 }
 
 func (l *begunLine) Recv() (*api.ConsoleChunk, error) {
@@ -37,8 +37,11 @@ func (l *begunLine) Recv() (*api.ConsoleChunk, error) {
 		return &api.ConsoleChunk{Data: []byte("energy = -76")}, nil
 	}
 	l.read()
-	<-l.ctx.Done()
-	return nil, l.ctx.Err()
+	for {
+		if _, err := l.ServerStreamingClient.Recv(); err != nil {
+			return nil, err
+		}
+	}
 }
 
 func TestRun_WritesTheLineThatALastCheckpointCuts(t *testing.T) {

@@ -28,33 +28,40 @@ type console struct {
 
 	stop  context.CancelFunc // ends the goroutine that copies
 	done  chan struct{}      // closed when it has ended; nil before the first
-	epoch uint64             // of the guest's incarnation; the rest belongs to that goroutine while it runs
+	epoch uint64             // of the guest's incarnation
 
+	reading // belongs to that goroutine while it runs
+}
+
+// reading says how far the console of one incarnation has been copied.
+type reading struct {
 	offset   uint64
 	line     []byte // incomplete
 	exits    exitFinder
-	complete bool // the guest has ended, and all its output has been copied
+	drained  bool // the guest has ended, and its node has sent all its output
+	complete bool // the guest has ended, and no more of its output can be copied
 	hasTold  bool // it has printed its status
 }
 
-// keepCopying makes sure that a goroutine copies the console of the guest's present incarnation.
-func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus, copying *sync.WaitGroup) {
+// keepCopying makes sure that a goroutine copies the console of the guest's present incarnation. It reports whether
+// the console needs one.
+func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus, copying *sync.WaitGroup) bool {
 	epoch := g.GetEpoch()
 	if epoch == 0 { // the guest's node has not answered
-		return
+		return true
 	}
 	if c.isCopying() {
 		if epoch == c.epoch {
-			return
+			return true
 		}
 		c.stop()
 		<-c.done
 	}
 	if epoch != c.epoch {
-		c.epoch, c.offset, c.line, c.exits, c.complete, c.hasTold = epoch, 0, nil, exitFinder{}, false, false
+		c.epoch, c.reading = epoch, reading{}
 	}
 	if c.complete {
-		return
+		return false
 	}
 	ctx, stop := context.WithCancel(ctx)
 	done, dead := make(chan struct{}), g.GetState() == api.GuestState_GUEST_STATE_DEAD
@@ -65,10 +72,14 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 		defer close(done)
 		defer stop()
 		// After an error, the next look begins again.
-		if err := c.copy(ctx, conn, true); dead && !cutShort(err) && ctx.Err() == nil {
+		err := c.copy(ctx, conn, true)
+		c.drained = c.drained || err == nil
+		if dead && !cutShort(err) && ctx.Err() == nil {
+			c.drained = c.drained || isOff(g) // it has no console if it was off when the attempt began
 			c.flush()
 		}
 	})
+	return true
 }
 
 func (c *console) isCopying() bool {
@@ -81,7 +92,7 @@ func (c *console) isCopying() bool {
 }
 
 // finish copies what is left of the console. On error some output may be missing, and another call may get it.
-func (c *console) finish(ctx context.Context, conn Conn) error {
+func (c *console) finish(ctx context.Context, conn Conn, g *api.GuestStatus) error {
 	if c.done == nil {
 		return nil
 	}
@@ -90,7 +101,9 @@ func (c *console) finish(ctx context.Context, conn Conn) error {
 	if c.complete {
 		return nil
 	}
-	return c.copyRest(ctx, conn)
+	err := c.copyRest(ctx, conn)
+	c.drained = c.drained || err == nil && isOff(g)
+	return err
 }
 
 // copyRest is finish for a console that no goroutine copies.
@@ -115,17 +128,15 @@ func cutShort(err error) bool {
 // copy copies the console from offset on, until it ends.
 func (c *console) copy(ctx context.Context, conn Conn, follow bool) (err error) {
 	req := &api.ConsoleRequest{Cluster: c.cluster, Guest: c.guest, Offset: c.offset, Follow: follow}
-	late := false
 	c.offset, err = remote.ReadConsole(ctx, conn, req, func(data []byte, gap remote.Gap) error {
 		if err := gap.Err(c.guest); err != nil {
 			c.miss(err)
 		}
-		late = c.backlog.write(func() { c.add(data) })
+		if len(data) > 0 {
+			c.backlog.write(func() { c.add(data) })
+		}
 		return nil
 	})
-	if follow && late && err != nil { // it was behind, and its console cannot be opened again
-		c.miss(errBacklog)
-	}
 	return err
 }
 

@@ -43,6 +43,9 @@ func (w *watcher) outputLost() error {
 // judgeOutput corrects the result of an attempt whose consoles are its output. The watcher must have stopped.
 func (a *attempt) judgeOutput(ctx context.Context, w *watcher, result Result) (Result, error) {
 	if result.Status == 0 {
+		if a.stopped {
+			w.missUnread()
+		}
 		a.readRest(ctx, w)
 		if status, told := w.toldStatus(); told {
 			result = Result{Outcome: Finished, Status: status, Evicted: result.Evicted}

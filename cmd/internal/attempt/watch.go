@@ -126,9 +126,7 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, answered func()) error
 	defer copying.Wait()
 	defer cancel()
 	return wait.Until(ctx, w.Poll, func() (bool, error) {
-		asking, cancel := context.WithTimeout(ctx, callBudget)
-		defer cancel()
-		c, err := conn.GetCluster(asking, &api.GetClusterRequest{Name: w.cluster})
+		c, err := w.describe(ctx, conn)
 		if err != nil {
 			return false, err
 		}
@@ -139,13 +137,17 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, answered func()) error
 		case w.seen <- c:
 		default:
 		}
+		var needed int32
 		for _, g := range c.GetGuests() {
 			if w.consoles[g.Name] == nil {
 				w.consoles[g.Name] = &console{watcher: w, guest: g.Name, labelled: len(c.Guests) > 1}
 			}
-			w.consoles[g.Name].keepCopying(ctx, conn, g, &copying)
+			if w.consoles[g.Name].keepCopying(ctx, conn, g, &copying) {
+				needed++
+			}
 			w.noteResets(g)
 		}
+		w.backlog.needed.Store(needed)
 		e, ended := endingOf(c)
 		if lost := cmp.Or(w.workLost(c), w.outputLost()); lost != nil && e.err == nil {
 			e, ended = ending{err: lost}, true
@@ -156,7 +158,7 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, answered func()) error
 				if isLeaving(c) && w.consoles[g.Name].isCopying() { // no other stream would get the rest
 					continue
 				}
-				if err := w.consoles[g.Name].finish(ctx, conn); err != nil && e.err == nil {
+				if err := w.consoles[g.Name].finish(ctx, conn, g); err != nil && e.err == nil {
 					return false, err
 				}
 			}
@@ -165,6 +167,19 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, answered func()) error
 		answered()
 		return false, nil
 	})
+}
+
+// describe asks for the cluster. The coordinator reads its record before it asks the nodes, so guests that it begins to
+// stop in between look as if they had failed. Only a second answer is believed to show a failure.
+func (w *watcher) describe(ctx context.Context, conn Conn) (*api.Cluster, error) {
+	ctx, cancel := context.WithTimeout(ctx, callBudget)
+	defer cancel()
+	req := &api.GetClusterRequest{Name: w.cluster}
+	c, err := conn.GetCluster(ctx, req)
+	if e, _ := endingOf(c); e.err != nil && !isLeaving(c) {
+		return conn.GetCluster(ctx, req)
+	}
+	return c, err
 }
 
 // noteResets warns of a guest that has rebooted under a command, whose other ranks would wait for it in silence.
@@ -179,12 +194,13 @@ func (w *watcher) noteResets(g *api.GuestStatus) {
 	}
 }
 
+func isOff(g *api.GuestStatus) bool { return g.GetEnding() == api.GuestEnding_GUEST_ENDING_POWERED_OFF }
+
 // endingOf reports whether the guests of a cluster have ended for good, and how. A node that is lost does not
 // count, because the batch system decides about that.
 func endingOf(c *api.Cluster) (ending, bool) {
-	off := func(g *api.GuestStatus) bool { return g.GetEnding() == api.GuestEnding_GUEST_ENDING_POWERED_OFF }
 	failed := slices.IndexFunc(c.GetGuests(), func(g *api.GuestStatus) bool {
-		return !off(g) && (g.GetState() == api.GuestState_GUEST_STATE_DEAD || g.GetEnding() != api.GuestEnding_GUEST_ENDING_UNSPECIFIED)
+		return !isOff(g) && (g.GetState() == api.GuestState_GUEST_STATE_DEAD || g.GetEnding() != api.GuestEnding_GUEST_ENDING_UNSPECIFIED)
 	})
 	r := c.GetRecovery()
 	recovers := r.GetPolicy().GetMode() == "auto" && (r.GetPhase() == "" || r.GetPhase() == "pending")
@@ -199,5 +215,5 @@ func endingOf(c *api.Cluster) (ending, bool) {
 		g := c.GetGuests()[failed]
 		return ending{err: fault.New(fault.Aborted, "guest %s has failed: %s", g.GetName(), g.GetReason())}, true
 	}
-	return ending{}, !slices.ContainsFunc(c.GetGuests(), func(g *api.GuestStatus) bool { return !off(g) })
+	return ending{}, !slices.ContainsFunc(c.GetGuests(), func(g *api.GuestStatus) bool { return !isOff(g) })
 }

@@ -101,9 +101,9 @@ func (a *attempt) showLast(ctx context.Context, w *worker, why Warning) {
 }
 
 // workEnded returns the result of an attempt whose work has ended.
-func (a *attempt) workEnded(ctx context.Context, e ending) (Result, error) {
+func (a *attempt) workEnded(ctx context.Context, w *watcher, e ending) (Result, error) {
 	if errors.As(e.err, new(Unsaved)) {
-		a.save(ctx, unsaved)
+		a.save(ctx, w, unsaved)
 	}
 	return Result{Outcome: Finished, Status: e.status}, e.err
 }
@@ -111,7 +111,7 @@ func (a *attempt) workEnded(ctx context.Context, e ending) (Result, error) {
 // workLost returns an error if the guest that does the work has powered off.
 func (c Config) workLost(cluster *api.Cluster) error {
 	if c.Work == nil || !slices.ContainsFunc(cluster.GetGuests(), func(g *api.GuestStatus) bool {
-		return g.GetName() == c.WorksIn && g.GetEnding() == api.GuestEnding_GUEST_ENDING_POWERED_OFF
+		return g.GetName() == c.WorksIn && isOff(g)
 	}) {
 		return nil
 	}

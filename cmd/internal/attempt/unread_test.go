@@ -1,0 +1,130 @@
+package attempt_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"fermata/cmd/internal/attempt"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+// outage keeps a job from reading the console of its second guest.
+type outage struct {
+	refusals atomic.Int32 // how many more streams fail; negative: all
+	hangs    bool         // a stream neither delivers nor ends
+	asked    atomic.Bool
+	copied   atomic.Bool // the line of the first guest
+	noted    atomic.Bool // the job has left word of a gap for its next attempt
+}
+
+func (o *outage) Write(line []byte) (int, error) {
+	o.copied.Store(true)
+	return len(line), nil
+}
+
+type outageConn struct {
+	attempt.Conn
+	*outage
+}
+
+func (c outageConn) Console(
+	ctx context.Context, req *api.ConsoleRequest, options ...grpc.CallOption,
+) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
+	if req.GetGuest() == guests[0] || c.refusals.Load() == 0 {
+		return c.Conn.Console(ctx, req, options...)
+	}
+	c.refusals.Add(-1)
+	if c.asked.Store(true); c.hangs && req.GetFollow() {
+		<-ctx.Done()
+	}
+	return nil, fault.New(fault.Unavailable, "the agent has ended")
+}
+
+// start returns a job whose first try to read the console has failed, or hangs.
+func (o *outage) start(t *testing.T, refusals int32, poll time.Duration) *job {
+	t.Helper()
+	o.refusals.Store(refusals)
+	s := newSite(t)
+	j := s.admit(uid, "1", s.nodes[:2]...).script(func(c *attempt.Config) {
+		dial := c.Dial
+		c.Poll, c.Console, c.Missed = poll, o, func(error) { o.noted.Store(true) }
+		c.Dial = func(ctx context.Context) (attempt.Conn, error) {
+			conn, err := dial(ctx)
+			return outageConn{conn, o}, err
+		}
+	}).running()
+	s.await("the job asks for the console", func() bool { return o.asked.Load() && o.copied.Load() })
+	return j
+}
+
+func TestRun_NotesAGapIfAStoppedGuestsConsoleWasNotReadToItsEnd(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		hangs bool
+		leave func(*job)
+	}{
+		"broken at a preemption": {false, func(j *job) { j.warnings <- attempt.Terminate }},
+		"broken at an eviction":  {false, func(j *job) { j.site.leave(j.nodes[1]) }},
+		"silent": {true, func(j *job) {
+			j.warnings <- attempt.Walltime
+			j.site.await("the job is saved", func() bool { return j.said("took") })
+			j.warnings <- attempt.Terminate
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			o := &outage{hangs: c.hangs}
+			j := o.start(t, -1, 20*time.Millisecond)
+			c.leave(j)
+			_, err := j.wait()
+			wantClass(t, err, fault.NoSpace, "the console of guest g2 may lack output")
+			if !o.noted.Load() {
+				t.Error("the next attempt will not know of the gap")
+			}
+		})
+	}
+}
+
+func TestRun_OpensABrokenStreamBeforeItStopsTheGuests(t *testing.T) {
+	t.Parallel()
+	var o outage
+	o.start(t, 1, 3*time.Second).preempt()
+	if o.noted.Load() {
+		t.Error("the job has noted a gap")
+	}
+}
+
+// tornConn answers the second time like a coordinator that has read its record before it began to stop the guests.
+type tornConn struct {
+	attempt.Conn
+	answers *atomic.Int32
+}
+
+func (c tornConn) GetCluster(
+	ctx context.Context, req *api.GetClusterRequest, options ...grpc.CallOption,
+) (*api.Cluster, error) {
+	answer, err := c.Conn.GetCluster(ctx, req, options...)
+	if err == nil && c.answers.Add(1) == 2 {
+		answer.Guests[0].State, answer.Recovery = api.GuestState_GUEST_STATE_DEAD, nil // as without automatic recovery
+	}
+	return answer, err
+}
+
+func TestRun_KeepsItsStreamsIfGuestsThatAreBeingStoppedLookFailed(t *testing.T) {
+	t.Parallel()
+	s, answers := newSite(t), new(atomic.Int32)
+	j := s.admit(uid, "1", s.nodes[0]).script(func(c *attempt.Config) {
+		dial := c.Dial
+		c.Dial = func(ctx context.Context) (attempt.Conn, error) {
+			conn, err := dial(ctx)
+			return tornConn{conn, answers}, err
+		}
+	}).running()
+	s.await("the job looks again", func() bool { return answers.Load() > 4 || j.ended() })
+	j.preempt()
+}
