@@ -38,10 +38,26 @@ const (
 // chunk carries its own offset.
 func (a *Agent) ReadConsole(ctx context.Context, req *api.ConsoleRequest, send func(*api.ConsoleChunk) error) error {
 	g, err := a.host.Find(req.GetCluster(), req.GetGuest())
-	if err != nil {
-		return err
+	if err != nil { // the last lines of a guest that has ended while no agent ran may have a job's status
+		if g = a.host.FindEnded(req.GetCluster(), req.GetGuest()); g == nil {
+			return err
+		}
+		if _, absent := os.Stat(consolePath(g)); errors.Is(absent, os.ErrNotExist) {
+			return err
+		}
 	}
 	return a.sendConsole(ctx, g, req, nil, send)
+}
+
+// consolePath returns the file with a guest's console output, or "" if there is none. The guest may have no Machine.
+func consolePath(g *guest.Guest) string {
+	if g.Machine != nil {
+		return g.Machine.ConsolePath()
+	}
+	if paths := g.Owner().Output(); len(paths) > 0 {
+		return paths[0]
+	}
+	return ""
 }
 
 // sendConsole does the work of ReadConsole. printed, which may be nil, announces new output.
@@ -49,10 +65,10 @@ func (a *Agent) sendConsole(
 	ctx context.Context, g *guest.Guest, req *api.ConsoleRequest, printed <-chan struct{},
 	send func(*api.ConsoleChunk) error,
 ) error {
-	if g.Machine.ConsolePath() == "" {
+	if consolePath(g) == "" {
 		return fault.New(fault.Invalid, "guest %s was adopted; its console output goes where its owner has directed it", req.Guest)
 	}
-	f, err := os.Open(g.Machine.ConsolePath())
+	f, err := os.Open(consolePath(g))
 	if err != nil {
 		return fmt.Errorf("open console of guest %s: %w", req.Guest, err)
 	}
@@ -69,7 +85,7 @@ func (a *Agent) sendConsole(
 		offset = max(offset, end-int64(req.Tail))
 	}
 	buf := make([]byte, maxChunk)
-	for last, warned := !req.Follow, false; ; {
+	for last, warned := !req.Follow || g.Machine == nil, false; ; {
 		n, at, err := readKept(f, buf, offset)
 		if !req.Follow && offset >= end { // a guest may never stop printing
 			n = 0

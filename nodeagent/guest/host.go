@@ -88,6 +88,18 @@ func (h *Host) Find(cluster, name string) (*Guest, error) {
 	return nil, fault.New(fault.NotFound, "guest %s of cluster %s is not on node %s", name, cluster, h.Node)
 }
 
+// FindEnded returns a guest that had ended before this agent began, so that it has no Machine, or nil.
+func (h *Host) FindEnded(cluster, name string) *Guest {
+	if c := h.Cluster(cluster); c != nil {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if g, ok := c.guests[name]; ok && g.ending != nil && g.Machine == nil {
+			return g
+		}
+	}
+	return nil
+}
+
 // Processes returns the process IDs of the QEMUs of all complete guests.
 func (h *Host) Processes() (pids []int) {
 	for _, c := range h.Clusters() {
