@@ -140,9 +140,9 @@ type attempt struct {
 	cost  time.Duration // of the next checkpoint, by the cost model
 	first *api.Cluster  // as it was seen first
 	saved bool          // the cluster has a checkpoint of this attempt
-	left  bool          // the guests have had to leave their nodes, and their consoles may be gone
 
-	stopped    bool      // the guests have been stopped, so their consoles are gone
+	fate fate // of the guests, when the job leaves
+
 	terminated time.Time // when the job was told to terminate, or learnt of its eviction
 
 	waitsWith string // the checkpoint with which the coordinator has taken the cluster off a node that leaves
@@ -371,7 +371,6 @@ func (a *attempt) askEnd(ctx context.Context) {
 
 func (a *attempt) note(c *api.Cluster) {
 	a.first, a.waitsWith = cmp.Or(a.first, c), cmp.Or(c.GetWaitsWith(), a.waitsWith)
-	a.stopped = a.stopped || isLeaving(c)
 	a.cost = time.Duration(c.GetSchedule().GetBoundMs()) * time.Millisecond
 	a.saved = a.saved || c.GetSchedule().GetLastUnixNs() != a.first.GetSchedule().GetLastUnixNs()
 	s := c.GetSchedule()
@@ -424,6 +423,7 @@ func (a *attempt) lookWithin(ctx context.Context, budget time.Duration) {
 func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 	if why == Lost {
 		a.Notice("the job's processes on its nodes have ended")
+		a.fate = abandoned
 		return
 	}
 	a.Notice("taking a last checkpoint, because %s", reasons[why])
@@ -458,9 +458,14 @@ func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 	if result.GetCheckpoint() == nil {
 		a.Notice("the last checkpoint has failed: %v", cmp.Or(last, err, ctx.Err()))
 		a.look(context.WithoutCancel(ctx)) // an automatic one may have succeeded meanwhile
+		if req.ThenStop {
+			a.fate = abandoned
+		}
 		return
 	}
-	a.saved, a.stopped = true, a.stopped || result.GetCheckpoint().GetStopped()
+	if a.saved = true; result.GetCheckpoint().GetStopped() {
+		a.fate = stopped
+	}
 	a.Notice("took %s in %s", result.GetCheckpoint().GetId(), time.Since(asked).Round(time.Millisecond))
 	for _, warning := range result.GetCheckpoint().GetWarnings() {
 		a.Notice("warning: %s", warning)
@@ -484,7 +489,6 @@ func later(a, b time.Time) time.Time {
 
 // paused returns the result of an attempt that has to leave. Its guests may have finished meanwhile.
 func (a *attempt) paused(why Warning, w *watcher) Result {
-	a.left = true
 	if status, told := w.toldStatus(); told { // the last checkpoint may be newer, and would never print it again
 		return Result{Outcome: Finished, Status: status}
 	}

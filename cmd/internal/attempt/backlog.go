@@ -17,31 +17,36 @@ var errBacklog = fault.New(fault.NoSpace, "the job had to leave before its outpu
 // backlog follows the streams that copy consoles. A stopped guest's console cannot be opened again, but a stream that
 // is open delivers it to its end. That takes time if the job's own output is slow, as a pipe may be.
 type backlog struct {
-	needed  atomic.Int32  // streams, at the latest look
-	open    atomic.Int32  // streams
+	needed atomic.Int32 // streams, at the latest look
+	open   atomic.Int32 // streams
+	flow                // of them all
+}
+
+// flow shows whether streams deliver.
+type flow struct {
 	writing atomic.Int32  // streams that are passing on a piece
 	pieces  atomic.Uint64 // that have been passed on
 }
 
 // write passes on a piece of a console.
-func (b *backlog) write(piece func()) {
-	b.writing.Add(1)
+func (f *flow) write(piece func()) {
+	f.writing.Add(1)
 	piece()
-	b.pieces.Add(1)
-	b.writing.Add(-1)
+	f.pieces.Add(1)
+	f.writing.Add(-1)
 }
 
-// await waits until all streams have ended, or have been silent for callBudget. It reports whether ctx has ended while
+// await waits until the streams have ended, or have been silent for so long. It reports whether ctx has ended while
 // they delivered.
-func (b *backlog) await(ctx context.Context) (cut bool) {
-	seen, since, delivered := b.pieces.Load(), time.Now(), false
+func (f *flow) await(ctx context.Context, silence time.Duration, ended func() bool) (cut bool) {
+	seen, since, delivered := f.pieces.Load(), time.Now(), false
 	err := wait.Until(ctx, backlogPoll, func() (bool, error) {
-		if busy, now := b.writing.Load() > 0, b.pieces.Load(); busy || now != seen {
+		if busy, now := f.writing.Load() > 0, f.pieces.Load(); busy || now != seen {
 			seen, since, delivered = now, time.Now(), true
 		}
-		return b.open.Load() == 0 || time.Since(since) > callBudget, nil
+		return ended() || time.Since(since) > silence, nil
 	})
-	return err != nil && (delivered || b.writing.Load() > 0)
+	return err != nil && (delivered || f.writing.Load() > 0)
 }
 
 // isLeaving reports whether the guests of a cluster are being taken off their nodes, or have been.
@@ -50,12 +55,12 @@ func isLeaving(c *api.Cluster) bool {
 }
 
 // awaitStreams comes before the guests are stopped, if their consoles are the job's output. It gives the watcher time
-// for its next look, which opens the streams that have broken, as after a change of the leading coordinator.
+// to open streams that have broken: after a change of the leading coordinator, one look fails and the next does it.
 func (a *attempt) awaitStreams(ctx context.Context, w *watcher) {
 	if a.Work != nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, a.Poll+time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 2*a.Poll+time.Second)
 	defer cancel()
 	_ = wait.Until(ctx, backlogPoll, func() (bool, error) { // the checkpoint matters more
 		needed := w.backlog.needed.Load()
@@ -66,13 +71,13 @@ func (a *attempt) awaitStreams(ctx context.Context, w *watcher) {
 // awaitBacklog lets the consoles of guests that were saved and stopped be copied to their ends, if they are the job's
 // output. The next attempt will not print those lines again.
 func (a *attempt) awaitBacklog(ctx context.Context, w *watcher) {
-	if a.Work != nil || !a.stopped {
+	if a.Work != nil || a.fate != stopped {
 		return
 	}
 	ctx, stop := a.untilLeaving(ctx)
 	defer stop()
-	if w.backlog.await(ctx) { // noted here, because an output that blocks keeps the watcher from stopping
-		w.miss(errBacklog)
+	if w.backlog.await(ctx, callBudget, func() bool { return w.backlog.open.Load() == 0 }) {
+		w.miss(errBacklog) // already here, because an output that blocks keeps the watcher from stopping
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/attempt"
+	"fermata/cmd/internal/remote"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
@@ -192,6 +193,20 @@ func TestRun_CopiesItsBacklogBeforeItLeaves(t *testing.T) {
 		log := newSlowLog("")
 		log.wantAll(log.evict(t), attempt.Result{Outcome: attempt.Paused, Evicted: true})
 	})
+}
+
+func TestRun_CopiesTheBacklogOfGuestsThatWereReplaced(t *testing.T) {
+	t.Parallel()
+	log := newSlowLog("fermata-exit 3\n")
+	j := log.start(t)
+	must(t, j.checkpoint())
+	log.gone.Store(true)
+	must(t, j.call(func(ctx context.Context, c api.OperatorClient) error {
+		_, err := remote.Request(c.Restart, &api.RestartRequest{Cluster: cluster, Rollback: true}).Await(ctx, nil)
+		return err
+	}))
+	close(log.leaving)
+	log.wantAll(j, attempt.Result{Status: 3})
 }
 
 func TestRun_FailsIfTheStreamOfItsBacklogBreaks(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/retryable"
@@ -29,6 +30,7 @@ type console struct {
 	stop  context.CancelFunc // ends the goroutine that copies
 	done  chan struct{}      // closed when it has ended; nil before the first
 	epoch uint64             // of the guest's incarnation
+	flow  flow
 
 	reading // belongs to that goroutine while it runs
 }
@@ -54,10 +56,15 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 		if epoch == c.epoch {
 			return true
 		}
+		// The new incarnation, as after a drain, does not print the rest again. A silent node may be lost.
+		if c.Work == nil && c.flow.await(ctx, time.Second, func() bool { return !c.isCopying() }) {
+			c.miss(errBacklog)
+		}
 		c.stop()
 		<-c.done
 	}
 	if epoch != c.epoch {
+		c.writeBegunLine()
 		c.epoch, c.reading = epoch, reading{}
 	}
 	if c.complete {
@@ -133,7 +140,7 @@ func (c *console) copy(ctx context.Context, conn Conn, follow bool) (err error) 
 			c.miss(err)
 		}
 		if len(data) > 0 {
-			c.backlog.write(func() { c.add(data) })
+			c.backlog.write(func() { c.flow.write(func() { c.add(data) }) })
 		}
 		return nil
 	})
@@ -158,6 +165,13 @@ func (c *console) flush() {
 		c.tell(status)
 	}
 	c.complete = true
+}
+
+// writeBegunLine is for a line of which the next incarnation has only the rest.
+func (c *console) writeBegunLine() {
+	if len(c.line) > 0 {
+		c.write(strings.TrimRight(string(c.line), "\r"))
+	}
 }
 
 // endLine copies a line, unless it is nothing but the guest's status.

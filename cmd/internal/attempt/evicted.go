@@ -20,7 +20,7 @@ func (a *attempt) isEvicted(ctx context.Context) bool {
 func (a *attempt) evicted(ctx context.Context, w *watcher) Result {
 	a.look(ctx)
 	a.Notice("%v, so the guests were saved as %s and stopped", errEvicted, cmp.Or(a.waitsWith, "a checkpoint"))
-	a.saved, a.stopped, a.terminated = true, true, time.Now() // the node waits only 30 s for the job
+	a.saved, a.fate, a.terminated = true, stopped, time.Now() // the node waits only 30 s for the job
 	a.awaitBacklog(ctx, w)
 	result := a.paused(Walltime, w)
 	result.Evicted = true

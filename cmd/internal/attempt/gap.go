@@ -11,6 +11,15 @@ import (
 	"fermata/protocol/wait"
 )
 
+// fate says what has become of the guests of a job that leaves, and so of their consoles.
+type fate int
+
+const (
+	present   fate = iota // they have ended by themselves, or run on after their last checkpoint
+	stopped               // after their last checkpoint, so their consoles are gone
+	abandoned             // without a last checkpoint, perhaps because a node has failed
+)
+
 // miss notes a gap in a console.
 func (w *watcher) miss(gap error) {
 	w.mu.Lock()
@@ -43,7 +52,7 @@ func (w *watcher) outputLost() error {
 // judgeOutput corrects the result of an attempt whose consoles are its output. The watcher must have stopped.
 func (a *attempt) judgeOutput(ctx context.Context, w *watcher, result Result) (Result, error) {
 	if result.Status == 0 {
-		if a.stopped {
+		if a.fate == stopped {
 			w.missUnread()
 		}
 		a.readRest(ctx, w)
@@ -60,7 +69,7 @@ func (a *attempt) judgeOutput(ctx context.Context, w *watcher, result Result) (R
 }
 
 // readRest copies what the consoles have by now. One that cannot be read to its end is a gap, unless its guest has
-// printed its status, or has had to leave its node and delivers nothing.
+// printed its status, or may be gone and delivers nothing.
 func (a *attempt) readRest(ctx context.Context, w *watcher) {
 	ctx, stop := a.untilLeaving(ctx)
 	defer stop()
@@ -68,7 +77,7 @@ func (a *attempt) readRest(ctx context.Context, w *watcher) {
 	for _, c := range w.inOrder() {
 		switch {
 		case c.complete:
-		case c.hasTold || a.left:
+		case c.hasTold || a.fate != present:
 			optional = append(optional, c)
 		default:
 			required = append(required, c)

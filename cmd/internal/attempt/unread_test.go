@@ -17,6 +17,7 @@ import (
 type outage struct {
 	refusals atomic.Int32 // how many more streams fail; negative: all
 	hangs    bool         // a stream neither delivers nor ends
+	runsOn   bool         // the guests are saved, but not stopped
 	asked    atomic.Bool
 	copied   atomic.Bool // the line of the first guest
 	noted    atomic.Bool // the job has left word of a gap for its next attempt
@@ -43,6 +44,13 @@ func (c outageConn) Console(
 		<-ctx.Done()
 	}
 	return nil, fault.New(fault.Unavailable, "the agent has ended")
+}
+
+func (c outageConn) TakeCheckpoint(
+	ctx context.Context, req *api.CheckpointRequest, options ...grpc.CallOption,
+) (grpc.ServerStreamingClient[api.Event], error) {
+	req.ThenStop = !c.runsOn
+	return c.Conn.TakeCheckpoint(ctx, req, options...)
 }
 
 // start returns a job whose first try to read the console has failed, or hangs.
@@ -88,6 +96,17 @@ func TestRun_NotesAGapIfAStoppedGuestsConsoleWasNotReadToItsEnd(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRun_NotesAGapIfASavedGuestRunsOnAndCannotBeRead(t *testing.T) {
+	t.Parallel()
+	o := &outage{runsOn: true}
+	j := o.start(t, -1, time.Second)
+	j.warnings <- attempt.Walltime
+	j.site.await("the job is saved", func() bool { return j.said("took") })
+	j.warnings <- attempt.Terminate
+	_, err := j.wait()
+	wantClass(t, err, fault.Aborted, "cannot be read")
 }
 
 func TestRun_OpensABrokenStreamBeforeItStopsTheGuests(t *testing.T) {

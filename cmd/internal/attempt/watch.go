@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -113,9 +112,7 @@ func (w *watcher) inOrder() []*console {
 // writeBegunLines comes last, because the next attempt has only the rest of a line.
 func (w *watcher) writeBegunLines() {
 	for _, c := range w.inOrder() {
-		if len(c.line) > 0 {
-			c.write(strings.TrimRight(string(c.line), "\r"))
-		}
+		c.writeBegunLine()
 	}
 }
 
