@@ -141,7 +141,8 @@ type attempt struct {
 	first *api.Cluster  // as it was seen first
 	saved bool          // the cluster has a checkpoint of this attempt
 
-	fate fate // of the guests, when the job leaves
+	leaving bool // by the latest look, the guests are being taken off their nodes, or have been
+	fate    fate // of the guests, when the job leaves
 
 	terminated time.Time // when the job was told to terminate, or learnt of its eviction
 
@@ -371,6 +372,7 @@ func (a *attempt) askEnd(ctx context.Context) {
 
 func (a *attempt) note(c *api.Cluster) {
 	a.first, a.waitsWith = cmp.Or(a.first, c), cmp.Or(c.GetWaitsWith(), a.waitsWith)
+	a.leaving = isLeaving(c)
 	a.cost = time.Duration(c.GetSchedule().GetBoundMs()) * time.Millisecond
 	a.saved = a.saved || c.GetSchedule().GetLastUnixNs() != a.first.GetSchedule().GetLastUnixNs()
 	s := c.GetSchedule()
@@ -458,20 +460,27 @@ func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 	if result.GetCheckpoint() == nil {
 		a.Notice("the last checkpoint has failed: %v", cmp.Or(last, err, ctx.Err()))
 		a.look(context.WithoutCancel(ctx)) // an automatic one may have succeeded meanwhile
-		if req.ThenStop {
+		if a.leaving {                     // the answer was lost, or a node has left first
+			a.fate = stopped
+		} else if req.ThenStop {
 			a.fate = abandoned
 		}
 		return
 	}
-	if a.saved = true; result.GetCheckpoint().GetStopped() {
-		a.fate = stopped
-	}
+	a.saved = true
 	a.Notice("took %s in %s", result.GetCheckpoint().GetId(), time.Since(asked).Round(time.Millisecond))
 	for _, warning := range result.GetCheckpoint().GetWarnings() {
 		a.Notice("warning: %s", warning)
 	}
 	if why := result.GetCheckpoint().GetNotFinal(); why != "" {
 		a.Notice("it was not final, so the next attempt may repeat some work: %s", why)
+	}
+	ended := result.GetCheckpoint().GetStopped()
+	if req.ThenStop && !ended { // the next leader completes a stop that its predecessor has begun
+		a.look(context.WithoutCancel(ctx))
+	}
+	if ended || a.leaving {
+		a.fate = stopped
 	}
 }
 

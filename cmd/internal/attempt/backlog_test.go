@@ -24,8 +24,9 @@ import (
 type slowLog struct {
 	lines     []string
 	unsavable bool
-	runsOn    bool // the guests are saved, but not stopped
-	stalls    bool // the test closes leaving
+	runsOn    bool                   // the guests are saved, but not stopped
+	answers   func(*api.Event) error // if set, it alters the result of the last checkpoint
+	stalls    bool                   // the test closes leaving
 	leaving   chan struct{}
 	pace      time.Duration
 	breaks    error // ends each stream; nil: io.EOF
@@ -79,7 +80,21 @@ func (c slowConn) TakeCheckpoint(
 	}
 	req.ThenStop = !c.log.runsOn
 	c.log.gone.Store(req.ThenStop)
-	return c.Conn.TakeCheckpoint(ctx, req, options...)
+	events, err := c.Conn.TakeCheckpoint(ctx, req, options...)
+	return alteredEvents{events, c.log.answers}, err
+}
+
+type alteredEvents struct {
+	grpc.ServerStreamingClient[api.Event]
+	alter func(*api.Event) error
+}
+
+func (a alteredEvents) Recv() (*api.Event, error) {
+	e, err := a.ServerStreamingClient.Recv()
+	if e.GetCheckpoint() != nil && a.alter != nil {
+		err = a.alter(e)
+	}
+	return e, err
 }
 
 func (c slowConn) Console(
@@ -188,6 +203,22 @@ func TestRun_CopiesItsBacklogBeforeItLeaves(t *testing.T) {
 		j.warnings <- attempt.Terminate
 		log.wantAll(j, paused)
 	})
+	for name, answers := range map[string]func(*api.Event) error{
+		"stopped, but the answer is lost": func(*api.Event) error { return fault.New(fault.Invalid, "no answer") },
+		"stopped by the next leader": func(e *api.Event) error {
+			e.GetCheckpoint().Stopped = false
+			return nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			log := newSlowLog("")
+			log.answers = answers
+			j := log.start(t)
+			j.warnings <- attempt.Terminate
+			log.wantAll(j, paused)
+		})
+	}
 	t.Run("evicted", func(t *testing.T) {
 		t.Parallel()
 		log := newSlowLog("")

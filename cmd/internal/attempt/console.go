@@ -52,19 +52,11 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 	if epoch == 0 { // the guest's node has not answered
 		return true
 	}
-	if c.isCopying() {
-		if epoch == c.epoch {
-			return true
-		}
-		// The new incarnation, as after a drain, does not print the rest again. A silent node may be lost.
-		if c.Work == nil && c.flow.await(ctx, time.Second, func() bool { return !c.isCopying() }) {
-			c.miss(errBacklog)
-		}
-		c.stop()
-		<-c.done
+	if epoch == c.epoch && c.isCopying() {
+		return true
 	}
 	if epoch != c.epoch {
-		c.writeBegunLine()
+		c.leaveIncarnation(ctx)
 		c.epoch, c.reading = epoch, reading{}
 	}
 	if c.complete {
@@ -87,6 +79,24 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 		}
 	})
 	return true
+}
+
+// leaveIncarnation ends the copying for a guest that has been replaced, as by a drain. If the console is the job's
+// output, its stream may first deliver the rest, which the next incarnation does not print. A silent node may be lost.
+func (c *console) leaveIncarnation(ctx context.Context) {
+	if c.done == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, max(c.Patience, callBudget))
+	defer cancel()
+	if c.Work == nil && c.flow.await(ctx, time.Second, func() bool { return !c.isCopying() }) {
+		c.miss(errBacklog)
+	}
+	c.stop()
+	<-c.done
+	if c.Work == nil {
+		c.writeBegunLine()
+	}
 }
 
 func (c *console) isCopying() bool {
