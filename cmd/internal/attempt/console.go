@@ -42,6 +42,7 @@ type reading struct {
 	exits    exitFinder
 	drained  bool // the guest has ended, and its node has sent all its output
 	complete bool // the guest has ended, and no more of its output can be copied
+	hasLines bool // its first line has ended
 	hasTold  bool // it has printed its status
 }
 
@@ -169,6 +170,7 @@ func (c *console) add(data []byte) {
 // flush handles the output of a guest that has ended in the middle of a line.
 func (c *console) flush() {
 	if len(c.line) > 0 {
+		c.missStatus(exitHead)
 		c.endLine()
 	}
 	if status, found := c.exits.scan(""); found {
@@ -186,6 +188,10 @@ func (c *console) writeBegunLine() {
 
 // endLine copies a line, unless it is nothing but the guest's status.
 func (c *console) endLine() {
+	if !c.hasLines {
+		c.hasLines = true
+		c.missStatus(exitTail)
+	}
 	line := string(bytes.TrimRight(c.line, "\r\n"))
 	c.line = c.line[:0]
 	status, found := c.exits.scan(line)

@@ -40,6 +40,11 @@ var (
 		`\x1b\[[0-?]*[ -/]*[@-~]|\x1b[\]P][^\a\x1b]*|\x1b[ -/]*[0-~]|[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]`)
 	// printCommand ends with a command that prints what follows.
 	printCommand = regexp.MustCompile(`\b(?:echo|printf)\s+["']?$`)
+
+	// A last checkpoint may cut the line with the status. Then either the console ends with exitHead, or that of the next
+	// attempt begins with exitTail. Shorter parts would match ordinary output.
+	exitHead = regexp.MustCompile(`fermata-(?:e|ex|exi|exit\s*)?$`)
+	exitTail = regexp.MustCompile(`^(?:ermata|rmata|mata|ata|ta|a)?-exit\s+\d{1,3}\s*$`)
 )
 
 // exitFinder finds the line with which a guest ends its job, on a console that the guest's programs share with its

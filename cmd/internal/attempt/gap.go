@@ -3,6 +3,7 @@ package attempt
 import (
 	"cmp"
 	"context"
+	"regexp"
 	"slices"
 	"sync"
 	"time"
@@ -34,6 +35,13 @@ func (w *watcher) miss(gap error) {
 	}
 }
 
+// missStatus notes a gap if the present line is that part of the line with a status.
+func (c *console) missStatus(part *regexp.Regexp) {
+	if c.Work == nil && part.Match(c.line) {
+		c.miss(fault.New(fault.NoSpace, "a checkpoint has cut the line with the status of guest %s in two", c.guest))
+	}
+}
+
 // outputLost returns an error if the consoles are the job's output, and have a gap. Such a job ends at once: the gap
 // may hide its status, and a later checkpoint would never print the missing lines again.
 func (w *watcher) outputLost() error {
@@ -46,7 +54,8 @@ func (w *watcher) outputLost() error {
 		return fault.WithHint(w.gap, "the guests have finished, so check their output; to repeat the work, use --fresh")
 	}
 	return fault.WithHint(w.gap,
-		"once that is mended, a job with the same key continues from the newest checkpoint, if there is one")
+		"once that is mended, a job with the same key continues from the newest checkpoint, if there is one, "+
+			"but cannot end with status 0; --fresh starts over")
 }
 
 // judgeOutput corrects the result of an attempt whose consoles are its output. The watcher must have stopped.
