@@ -460,8 +460,8 @@ func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 	if result.GetCheckpoint() == nil {
 		a.Notice("the last checkpoint has failed: %v", cmp.Or(last, err, ctx.Err()))
 		a.look(context.WithoutCancel(ctx)) // an automatic one may have succeeded meanwhile
-		if a.leaving {                     // the answer was lost, or a node has left first
-			a.fate = stopped
+		if a.leaving {
+			a.fate = stopped // the answer was lost, or a node has left first
 		} else if req.ThenStop {
 			a.fate = abandoned
 		}
