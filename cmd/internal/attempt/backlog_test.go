@@ -57,11 +57,8 @@ func (l *slowLog) Write(p []byte) (int, error) {
 }
 
 func (l *slowLog) install(c *attempt.Config) {
-	dial := c.Dial
-	c.Console, c.Dial = l, func(ctx context.Context) (attempt.Conn, error) {
-		conn, err := dial(ctx)
-		return slowConn{conn, l}, err
-	}
+	c.Console = l
+	through(func(conn attempt.Conn) attempt.Conn { return slowConn{conn, l} })(c)
 }
 
 type slowConn struct {

@@ -48,13 +48,9 @@ func TestRun_WritesTheLineThatALastCheckpointCuts(t *testing.T) {
 	t.Parallel()
 	s, read := newSite(t), make(chan struct{})
 	var out strings.Builder
-	j := s.admit(uid, "1", s.nodes[0]).script(func(c *attempt.Config) {
-		dial, once := c.Dial, sync.OnceFunc(func() { close(read) })
-		c.Console, c.Dial = &out, func(ctx context.Context) (attempt.Conn, error) {
-			conn, err := dial(ctx)
-			return hesitant{conn, once}, err
-		}
-	}).running()
+	once := sync.OnceFunc(func() { close(read) })
+	hesitating := through(func(conn attempt.Conn) attempt.Conn { return hesitant{conn, once} })
+	j := s.admit(uid, "1", s.nodes[0]).script(hesitating, func(c *attempt.Config) { c.Console = &out }).running()
 	<-read
 	if j.preempt(); !strings.Contains(out.String(), "energy = -76\n") {
 		t.Errorf("the output is %q", &out)

@@ -24,11 +24,7 @@ type oneChunk struct {
 }
 
 func (o *oneChunk) install(c *attempt.Config) {
-	dial := c.Dial
-	c.Dial = func(ctx context.Context) (attempt.Conn, error) {
-		conn, err := dial(ctx)
-		return &oneChunk{Conn: conn, chunk: o.chunk, late: o.late}, err
-	}
+	through(func(conn attempt.Conn) attempt.Conn { return &oneChunk{Conn: conn, chunk: o.chunk, late: o.late} })(c)
 }
 
 func (o *oneChunk) Console(

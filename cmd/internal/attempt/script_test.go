@@ -49,6 +49,17 @@ func every(interval string) func(*attempt.Config) {
 	return func(c *attempt.Config) { c.Request.Every = interval }
 }
 
+// through lets wrap stand between a job and each of its connections.
+func through(wrap func(attempt.Conn) attempt.Conn) func(*attempt.Config) {
+	return func(c *attempt.Config) {
+		dial := c.Dial
+		c.Dial = func(ctx context.Context) (attempt.Conn, error) {
+			conn, err := dial(ctx)
+			return wrap(conn), err
+		}
+	}
+}
+
 func impatient(c *attempt.Config) { c.Patience = 0 }
 
 func freshOnce(c *attempt.Config) { c.Request.FreshOnce = true }

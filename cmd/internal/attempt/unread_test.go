@@ -59,13 +59,8 @@ func (o *outage) start(t *testing.T, refusals int32, poll time.Duration) *job {
 	o.refusals.Store(refusals)
 	s := newSite(t)
 	j := s.admit(uid, "1", s.nodes[:2]...).script(func(c *attempt.Config) {
-		dial := c.Dial
 		c.Poll, c.Console, c.Missed = poll, o, func(error) { o.noted.Store(true) }
-		c.Dial = func(ctx context.Context) (attempt.Conn, error) {
-			conn, err := dial(ctx)
-			return outageConn{conn, o}, err
-		}
-	}).running()
+	}, through(func(conn attempt.Conn) attempt.Conn { return outageConn{conn, o} })).running()
 	s.await("the job asks for the console", func() bool { return o.asked.Load() && o.copied.Load() })
 	return j
 }
@@ -137,13 +132,8 @@ func (c tornConn) GetCluster(
 func TestRun_KeepsItsStreamsIfGuestsThatAreBeingStoppedLookFailed(t *testing.T) {
 	t.Parallel()
 	s, answers := newSite(t), new(atomic.Int32)
-	j := s.admit(uid, "1", s.nodes[0]).script(func(c *attempt.Config) {
-		dial := c.Dial
-		c.Dial = func(ctx context.Context) (attempt.Conn, error) {
-			conn, err := dial(ctx)
-			return tornConn{conn, answers}, err
-		}
-	}).running()
+	torn := through(func(conn attempt.Conn) attempt.Conn { return tornConn{conn, answers} })
+	j := s.admit(uid, "1", s.nodes[0]).script(torn).running()
 	s.await("the job looks again", func() bool { return answers.Load() > 4 || j.ended() })
 	j.preempt()
 }
