@@ -68,7 +68,7 @@ const exitStatusHelp = `Exit status, with the class of the error:
     5  stale            the caller has been replaced
     6  busy             something else is in progress; try again later
     7  unavailable      a coordinator, node or repository cannot be reached
-    8  no-space         memory, a disk or a quota is full
+    8  no-space         memory, a disk or a quota is full, or output is lost
     9  mismatch         the machine, QEMU or a file does not fit the checkpoint
    10  corrupt          stored data is damaged
    11  aborted          the operation was aborted and undone
