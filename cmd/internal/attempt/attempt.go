@@ -405,19 +405,20 @@ func (a *attempt) noteProtection(c *api.Cluster) {
 	}
 }
 
-// look notes the present state of the cluster, if a coordinator answers at once.
-func (a *attempt) look(ctx context.Context) { a.lookWithin(ctx, 2*time.Second) }
+// look notes the present state of the cluster, if a coordinator answers at once. Otherwise the earlier looks remain.
+func (a *attempt) look(ctx context.Context) (answered bool) { return a.lookWithin(ctx, 2*time.Second) }
 
-func (a *attempt) lookWithin(ctx context.Context, budget time.Duration) {
+func (a *attempt) lookWithin(ctx context.Context, budget time.Duration) (answered bool) {
 	ctx, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
-	_ = a.call(ctx, func(conn Conn) error { // the earlier looks remain
+	err := a.call(ctx, func(conn Conn) error {
 		c, err := conn.GetCluster(ctx, &api.GetClusterRequest{Name: a.cluster})
 		if len(c.GetGuests()) > 0 {
 			a.note(c)
 		}
 		return err
 	})
+	return err == nil
 }
 
 // save takes the last checkpoint. At the end of its time, the job keeps a third of the margin to leave. If it
@@ -444,6 +445,7 @@ func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 	req.ThenStop = why != Walltime || !a.Stay
 	var result *api.Event
 	var last error
+	var mayHaveStopped bool
 	err := wait.Until(ctx, a.Poll, func() (bool, error) {
 		var err error
 		result, err = a.await(ctx, func(c Conn) remote.Operation {
@@ -452,6 +454,7 @@ func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 			}
 			return remote.Request(c.TakeCheckpoint, req)
 		})
+		mayHaveStopped = mayHaveStopped || req.ThenStop && fault.ClassOf(err) == fault.Unknown
 		if tries--; err == nil || ctx.Err() == nil {
 			last = err
 		}
@@ -459,8 +462,8 @@ func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 	})
 	if result.GetCheckpoint() == nil {
 		a.Notice("the last checkpoint has failed: %v", cmp.Or(last, err, ctx.Err()))
-		a.look(context.WithoutCancel(ctx)) // an automatic one may have succeeded meanwhile
-		if a.leaving {
+		answered := a.look(context.WithoutCancel(ctx)) // an automatic one may have succeeded meanwhile
+		if a.leaving || mayHaveStopped && !answered {
 			a.fate = stopped // the answer was lost, or a node has left first
 		} else if req.ThenStop {
 			a.fate = abandoned

@@ -92,6 +92,6 @@ func (w *watcher) missUnread() {
 		if !c.drained && !c.hasTold {
 			w.miss(fault.New(fault.NoSpace, unread, "the console of guest "+c.guest))
 		}
-		c.missStatus(exitHead)
+		c.missStatus(exitBegun)
 	}
 }

@@ -96,6 +96,7 @@ func (c *console) leaveIncarnation(ctx context.Context) {
 	c.stop()
 	<-c.done
 	if c.Work == nil {
+		c.missStatus(exitBegun)
 		c.writeBegunLine()
 	}
 }
@@ -170,7 +171,9 @@ func (c *console) add(data []byte) {
 // flush handles the output of a guest that has ended in the middle of a line.
 func (c *console) flush() {
 	if len(c.line) > 0 {
-		c.missStatus(exitHead)
+		if _, told := c.toldStatus(); !told { // otherwise the job is over, and this guest may still be printing
+			c.missStatus(exitHead)
+		}
 		c.endLine()
 	}
 	if status, found := c.exits.scan(""); found {

@@ -62,13 +62,8 @@ func (mute) EndAttempt(context.Context, *api.EndAttemptRequest, ...grpc.CallOpti
 func TestRun_KeepsCheckpointsIfItsEndIsNotRecorded(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	j := s.admit(uid, "1", s.nodes[0]).script(func(c *attempt.Config) {
-		dial := c.Dial
-		c.Dial = func(ctx context.Context) (attempt.Conn, error) {
-			conn, err := dial(ctx)
-			return mute{conn}, err
-		}
-	}).running()
+	muted := through(func(conn attempt.Conn) attempt.Conn { return mute{conn} })
+	j := s.admit(uid, "1", s.nodes[0]).script(muted).running()
 	s.setWork(7)
 	must(t, j.checkpoint())
 	for _, g := range guests {

@@ -66,11 +66,7 @@ type intercepted struct {
 }
 
 func (i intercepted) install(c *attempt.Config) {
-	dial := c.Dial
-	c.Dial = func(ctx context.Context) (attempt.Conn, error) {
-		conn, err := dial(ctx)
-		return intercepted{conn, i.cluster, i.console}, err
-	}
+	through(func(conn attempt.Conn) attempt.Conn { return intercepted{conn, i.cluster, i.console} })(c)
 }
 
 func (i intercepted) GetCluster(

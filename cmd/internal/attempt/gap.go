@@ -35,9 +35,9 @@ func (w *watcher) miss(gap error) {
 	}
 }
 
-// missStatus notes a gap if the present line is that part of the line with a status.
+// missStatus notes a gap if the present line is that part of the line with a status. A guest may repeat that line.
 func (c *console) missStatus(part *regexp.Regexp) {
-	if c.Work == nil && part.Match(c.line) {
+	if c.Work == nil && !c.hasTold && part.Match(c.line) {
 		c.miss(fault.New(fault.NoSpace, "a checkpoint has cut the line with the status of guest %s in two", c.guest))
 	}
 }

@@ -54,13 +54,13 @@ func (c outageConn) TakeCheckpoint(
 }
 
 // start returns a job whose first try to read the console has failed, or hangs.
-func (o *outage) start(t *testing.T, refusals int32, poll time.Duration) *job {
+func (o *outage) start(t *testing.T, refusals int32, poll time.Duration, changes ...func(*attempt.Config)) *job {
 	t.Helper()
 	o.refusals.Store(refusals)
 	s := newSite(t)
-	j := s.admit(uid, "1", s.nodes[:2]...).script(func(c *attempt.Config) {
+	j := s.admit(uid, "1", s.nodes[:2]...).script(append(changes, func(c *attempt.Config) {
 		c.Poll, c.Console, c.Missed = poll, o, func(error) { o.noted.Store(true) }
-	}, through(func(conn attempt.Conn) attempt.Conn { return outageConn{conn, o} })).running()
+	}, through(func(conn attempt.Conn) attempt.Conn { return outageConn{conn, o} }))...).running()
 	s.await("the job asks for the console", func() bool { return o.asked.Load() && o.copied.Load() })
 	return j
 }
@@ -136,4 +136,48 @@ func TestRun_KeepsItsStreamsIfGuestsThatAreBeingStoppedLookFailed(t *testing.T) 
 	j := s.admit(uid, "1", s.nodes[0]).script(torn).running()
 	s.await("the job looks again", func() bool { return answers.Load() > 4 || j.ended() })
 	j.preempt()
+}
+
+// coordinatorOutage begins when a job asks for its last checkpoint. That call fails with the class in answer.
+type coordinatorOutage struct {
+	answer fault.Class
+	begun  atomic.Bool
+}
+
+func (o *coordinatorOutage) install(c *attempt.Config) {
+	through(func(conn attempt.Conn) attempt.Conn { return dyingConn{conn, o} })(c)
+	dial := c.Dial
+	c.Dial = func(ctx context.Context) (attempt.Conn, error) {
+		if o.begun.Load() {
+			return nil, fault.New(fault.Unavailable, "no coordinator leads")
+		}
+		return dial(ctx)
+	}
+}
+
+type dyingConn struct {
+	attempt.Conn
+	*coordinatorOutage
+}
+
+func (c dyingConn) TakeCheckpoint(
+	context.Context, *api.CheckpointRequest, ...grpc.CallOption,
+) (grpc.ServerStreamingClient[api.Event], error) {
+	c.begun.Store(true)
+	return nil, fault.New(c.answer, "the coordinator has ended")
+}
+
+func TestRun_NotesAGapIfItCannotLearnWhetherTheGuestsWereStopped(t *testing.T) {
+	t.Parallel()
+	for answer, gap := range map[fault.Class]bool{fault.Unknown: true, fault.Unavailable: false} {
+		t.Run(answer.String(), func(t *testing.T) {
+			t.Parallel()
+			var o outage
+			j := o.start(t, -1, 20*time.Millisecond, printing("ready\n"), (&coordinatorOutage{answer: answer}).install)
+			j.warnings <- attempt.Terminate
+			if _, err := j.wait(); (err != nil) != gap || o.noted.Load() != gap {
+				t.Errorf("the attempt has ended with %v; has it noted a gap? %t", err, o.noted.Load())
+			}
+		})
+	}
 }
