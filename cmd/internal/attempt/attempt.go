@@ -97,6 +97,8 @@ type Result struct {
 const (
 	// callBudget bounds a call that only reads, and the end of an attempt.
 	callBudget = 15 * time.Second
+	// lookBudget bounds a look before the job leaves. By default, the coordinator waits 3 s for a node that hangs.
+	lookBudget = 5 * time.Second
 	// askEndEvery is the pause between two questions for the end of the job, which an administrator may move.
 	askEndEvery = time.Minute
 	// askEndSoon replaces that pause, in polls, after the first question without an answer.
@@ -405,8 +407,8 @@ func (a *attempt) noteProtection(c *api.Cluster) {
 	}
 }
 
-// look notes the present state of the cluster, if a coordinator answers at once. Otherwise the earlier looks remain.
-func (a *attempt) look(ctx context.Context) (answered bool) { return a.lookWithin(ctx, 2*time.Second) }
+// look notes the present state of the cluster, if a coordinator answers soon. Otherwise the earlier looks remain.
+func (a *attempt) look(ctx context.Context) (answered bool) { return a.lookWithin(ctx, lookBudget) }
 
 func (a *attempt) lookWithin(ctx context.Context, budget time.Duration) (answered bool) {
 	ctx, cancel := context.WithTimeout(ctx, budget)

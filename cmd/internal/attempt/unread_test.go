@@ -11,6 +11,7 @@ import (
 	"fermata/cmd/internal/attempt"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/wait"
 )
 
 // outage keeps a job from reading the console of its second guest.
@@ -179,5 +180,32 @@ func TestRun_NotesAGapIfItCannotLearnWhetherTheGuestsWereStopped(t *testing.T) {
 				t.Errorf("the attempt has ended with %v; has it noted a gap? %t", err, o.noted.Load())
 			}
 		})
+	}
+}
+
+// hangingNode makes a last checkpoint end without an answer. From then on, the coordinator waits for that node before
+// it describes the cluster.
+type hangingNode struct{ dyingConn }
+
+func (c hangingNode) GetCluster(
+	ctx context.Context, req *api.GetClusterRequest, options ...grpc.CallOption,
+) (*api.Cluster, error) {
+	if c.begun.Load() {
+		if err := wait.For(ctx, 3*time.Second); err != nil { // the default of timeouts.status
+			return nil, err
+		}
+	}
+	return c.Conn.GetCluster(ctx, req, options...)
+}
+
+func TestRun_PausesIfAHangingNodeDelaysTheAnswerThatGuestsStillRun(t *testing.T) {
+	t.Parallel()
+	o, hang := new(outage), &coordinatorOutage{answer: fault.Unknown}
+	j := o.start(t, -1, 20*time.Millisecond, through(func(conn attempt.Conn) attempt.Conn {
+		return hangingNode{dyingConn{conn, hang}}
+	}))
+	j.warnings <- attempt.Terminate
+	if result, err := j.wait(); err != nil || result.Outcome != attempt.Paused || o.noted.Load() {
+		t.Errorf("the attempt has ended with %+v and %v; has it noted a gap? %t", result, err, o.noted.Load())
 	}
 }
