@@ -112,7 +112,11 @@ func (s *operatorServer) GetCluster(ctx context.Context, req *api.GetClusterRequ
 	if err := store.CheckName("cluster", req.GetName()); err != nil {
 		return nil, err
 	}
-	c, err := s.c.status.Cluster(ctx, req.GetName())
+	describe := s.c.status.Cluster
+	if req.GetSkipNodes() {
+		describe = s.c.status.Recorded
+	}
+	c, err := describe(ctx, req.GetName())
 	if err == nil && len(c.GetGuests()) == 0 && job.Calls(ctx) { // an earlier version would take that for the end
 		return nil, fault.New(fault.Unavailable, "%s", c.GetReason())
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/internal/consolelog"
@@ -112,7 +111,12 @@ func (a *Agent) attachConsole(ctx context.Context, g *guest.Guest, stream attach
 	}
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // a stalled caller must not keep it over a rollback
-	log, err := os.Stat(g.Machine.ConsolePath())
+	log, err := openConsole(g)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	info, err := log.Stat()
 	if err == nil {
 		err = stream.Send(first)
 	}
@@ -128,9 +132,9 @@ func (a *Agent) attachConsole(ctx context.Context, g *guest.Guest, stream attach
 		}
 		cancel(cmp.Or(err, io.EOF))
 	}()
-	req := &api.ConsoleRequest{Guest: g.Spec.GetName(), Offset: uint64(max(0, log.Size()-recentBytes)), Follow: true}
+	req := &api.ConsoleRequest{Guest: g.Spec.GetName(), Offset: uint64(max(0, info.Size()-recentBytes)), Follow: true}
 	printed := consolelog.Watch(ctx, g.Machine.ConsolePath())
-	err = a.sendConsole(ctx, g, req, printed, func(c *api.ConsoleChunk) error {
+	err = a.sendConsole(ctx, log, req, printed, func(c *api.ConsoleChunk) error {
 		if len(c.GetData()) == 0 {
 			return nil
 		}

@@ -37,42 +37,20 @@ const (
 // sending new output until ctx or the guest's incarnation ends. Output that was trimmed is skipped; each
 // chunk carries its own offset.
 func (a *Agent) ReadConsole(ctx context.Context, req *api.ConsoleRequest, send func(*api.ConsoleChunk) error) error {
-	g, err := a.host.Find(req.GetCluster(), req.GetGuest())
-	if err != nil { // the last lines of a guest that has ended while no agent ran may have a job's status
-		if g = a.host.FindEnded(req.GetCluster(), req.GetGuest()); g == nil {
-			return err
-		}
-		if _, absent := os.Stat(consolePath(g)); errors.Is(absent, os.ErrNotExist) {
-			return err
-		}
+	log, err := a.findConsole(req)
+	if err != nil {
+		return err
 	}
-	return a.sendConsole(ctx, g, req, nil, send)
-}
-
-// consolePath returns the file with a guest's console output, or "" if there is none. The guest may have no Machine.
-func consolePath(g *guest.Guest) string {
-	if g.Machine != nil {
-		return g.Machine.ConsolePath()
-	}
-	if paths := g.Owner().Output(); len(paths) > 0 {
-		return paths[0]
-	}
-	return ""
+	defer log.Close()
+	return a.sendConsole(ctx, log, req, nil, send)
 }
 
 // sendConsole does the work of ReadConsole. printed, which may be nil, announces new output.
 func (a *Agent) sendConsole(
-	ctx context.Context, g *guest.Guest, req *api.ConsoleRequest, printed <-chan struct{},
+	ctx context.Context, log openLog, req *api.ConsoleRequest, printed <-chan struct{},
 	send func(*api.ConsoleChunk) error,
 ) error {
-	if consolePath(g) == "" {
-		return fault.New(fault.Invalid, "guest %s was adopted; its console output goes where its owner has directed it", req.Guest)
-	}
-	f, err := os.Open(consolePath(g))
-	if err != nil {
-		return fmt.Errorf("open console of guest %s: %w", req.Guest, err)
-	}
-	defer f.Close()
+	f, g := log.File, log.guest
 	if req.Offset > 1<<62 {
 		return fault.New(fault.Invalid, "console offset %d is too large", req.Offset)
 	}
@@ -85,16 +63,16 @@ func (a *Agent) sendConsole(
 		offset = max(offset, end-int64(req.Tail))
 	}
 	buf := make([]byte, maxChunk)
-	for last, warned := !req.Follow || g.Machine == nil, false; ; {
+	for last, warned := !req.Follow || log.ended, false; ; {
 		n, at, err := readKept(f, buf, offset)
 		if !req.Follow && offset >= end { // a guest may never stop printing
 			n = 0
 		}
-		if last && n == 0 { // the disk may have filled up since trimConsoles has looked, which reports errors
+		if last && n == 0 && g != nil { // the disk may have filled up since trimConsoles has looked, which reports errors
 			_ = consolelog.Guard(f.Name(), a.cfg.ConsoleBytes)
 		}
 		incomplete, unknown := consolelog.Incomplete(f)
-		if g.Replaced() { // a rollback in place begins the same file anew
+		if g != nil && g.Replaced() { // a rollback in place begins the same file anew
 			return nil
 		}
 		if err := cmp.Or(unknown, err); err != nil && !errors.Is(err, io.EOF) {
@@ -102,7 +80,8 @@ func (a *Agent) sendConsole(
 		}
 		if n > 0 || incomplete && !warned {
 			offset, warned = at+int64(n), incomplete
-			if err := send(&api.ConsoleChunk{Data: buf[:n], Offset: uint64(at), Incomplete: incomplete}); err != nil {
+			chunk := &api.ConsoleChunk{Data: buf[:n], Offset: uint64(at), Incomplete: incomplete, Epoch: req.Epoch}
+			if err := send(chunk); err != nil {
 				return err
 			}
 			continue
@@ -113,7 +92,7 @@ func (a *Agent) sendConsole(
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-g.Machine.Exited():
+		case <-log.exited:
 			last = true // its last output is still to be read
 		case <-g.Over():
 			last = true

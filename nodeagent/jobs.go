@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"fermata/nodeagent/internal/consolelog"
 	"fermata/protocol/api"
 	"fermata/protocol/wait"
 )
@@ -14,7 +15,7 @@ import (
 const jobPoll = time.Second
 
 // watchJobs looks after the batch jobs of this node until ctx ends. It reports their attempts to the coordinator,
-// renews their certificates, and destroys the guests of those that have ended.
+// renews their certificates, and destroys the guests and consoles of those that have ended.
 func (a *Agent) watchJobs(ctx context.Context) {
 	var known []*api.Job
 	var said string
@@ -23,7 +24,7 @@ func (a *Agent) watchJobs(ctx context.Context) {
 			known = now
 			a.tell()
 		}
-		var errs []error
+		errs := []error{consolelog.ShelfIn(a.cfg.StateDir).Clear(known)}
 		admitted := a.cfg.Jobs.All()
 		if len(admitted) > 0 {
 			errs = append(errs, a.cfg.Jobs.OfferRoom(uint64(a.cfg.MemoryBytes)))

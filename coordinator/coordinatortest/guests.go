@@ -1,6 +1,7 @@
 package coordinatortest
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -335,10 +336,11 @@ func (a *Agent) DestroyGuests(ctx context.Context, req *api.DestroyGuestsRequest
 // ReadConsole implements api.NodeServer.
 func (a *Agent) ReadConsole(req *api.ConsoleRequest, stream grpc.ServerStreamingServer[api.ConsoleChunk]) error {
 	text := []byte("guest " + req.GetGuest() + " on " + a.cfg.Name + "\n")
-	if err := stream.Send(&api.ConsoleChunk{Data: text[min(req.GetOffset(), uint64(len(text))):]}); err != nil {
+	chunk := &api.ConsoleChunk{Data: text[min(req.GetOffset(), uint64(len(text))):], Epoch: req.GetEpoch()}
+	if err := stream.Send(chunk); err != nil {
 		return err
 	}
-	if epoch := a.Epoch(req.GetCluster()); req.GetFollow() { // until the incarnation ends
+	if epoch := cmp.Or(req.GetEpoch(), a.Epoch(req.GetCluster())); req.GetFollow() { // until the incarnation ends
 		_ = wait.Until(stream.Context(), 10*time.Millisecond, func() (bool, error) {
 			return a.Epoch(req.GetCluster()) != epoch || len(a.Guests(req.GetCluster())) == 0, nil
 		})

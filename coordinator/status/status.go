@@ -64,6 +64,15 @@ func (r *Reader) Cluster(ctx context.Context, name string) (*api.Cluster, error)
 	return r.withGuests(ctx, []store.Cluster{rec}, infos)[0], nil
 }
 
+// Recorded is Cluster as if no node had answered.
+func (r *Reader) Recorded(ctx context.Context, name string) (*api.Cluster, error) {
+	rec, err := r.cfg.Store.Cluster(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	return r.withGuests(ctx, []store.Cluster{rec}, nil)[0], nil
+}
+
 // Clusters returns all clusters with the current state of their guests.
 func (r *Reader) Clusters(ctx context.Context) ([]*api.Cluster, error) {
 	recs, err := r.cfg.Store.Clusters(ctx)
@@ -96,7 +105,7 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster, infos []*
 	for _, rec := range recs {
 		out := &api.Cluster{
 			Name: rec.Name, Epoch: rec.Epoch, SpecYaml: rec.Spec, WaitsWith: waitsWith(rec),
-			CreatedUnixNs: rec.Created.UnixNano(),
+			CreatedUnixNs: rec.Created.UnixNano(), IncarnationEpoch: rec.Since,
 		}
 		out.State, out.Reason = recorded(rec)
 		if caller.Role == identity.Viewer { // user_data, command lines and hooks may contain secrets

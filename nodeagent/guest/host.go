@@ -88,16 +88,17 @@ func (h *Host) Find(cluster, name string) (*Guest, error) {
 	return nil, fault.New(fault.NotFound, "guest %s of cluster %s is not on node %s", name, cluster, h.Node)
 }
 
-// FindEnded returns a guest that had ended before this agent began, so that it has no Machine, or nil.
-func (h *Host) FindEnded(cluster, name string) *Guest {
+// FindLost returns a guest that has no usable machine, or nil. Only the fields that never change may be used. Unless
+// the guest has ended, it is out of reach or is being destroyed, and may still run.
+func (h *Host) FindLost(cluster, name string) (_ *Guest, ended bool) {
 	if c := h.Cluster(cluster); c != nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if g, ok := c.guests[name]; ok && g.ending != nil && g.Machine == nil {
-			return g
+		if g, ok := c.guests[name]; ok && g.state.isLost() {
+			return g, g.ending != nil
 		}
 	}
-	return nil
+	return nil, false
 }
 
 // Processes returns the process IDs of the QEMUs of all complete guests.

@@ -16,6 +16,7 @@ import (
 	"fermata/nodeagent/cgroup"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
+	"fermata/nodeagent/internal/consolelog"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/vmm"
@@ -66,6 +67,18 @@ func (k *Keeper) joinJob(g *guest.Guest) error {
 		return fmt.Errorf("move QEMU into the control groups of its job: %w", err)
 	}
 	return nil
+}
+
+// shelveConsole keeps the console of a job's guest that has ended, because the job may not have copied all of it.
+func (k *Keeper) shelveConsole(g *guest.Guest) {
+	output := g.Owner().Output()
+	if g.Spec.Job == nil || len(output) == 0 || g.Replaced() {
+		return
+	}
+	label := consolelog.Label{Cluster: g.Cluster, Guest: g.Spec.Name, Epoch: g.Epoch}
+	if err := consolelog.ShelfIn(k.Host.StateDir).Put(g.Spec.Job, label, output[0], k.Wire.ConsoleBytes); err != nil {
+		k.Host.Log.Warn("cannot keep a console for its job", "cluster", g.Cluster, "guest", g.Spec.Name, "error", err)
+	}
 }
 
 // EndOrphans destroys the guests of jobs that have ended on this node. It needs no coordinator.

@@ -1760,8 +1760,10 @@ func (x *GetImageReply) GetContent() string {
 }
 
 type GetClusterRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Do not wait for the nodes: the answer is as if none had answered. Older coordinators ignore it.
+	SkipNodes     bool `protobuf:"varint,2,opt,name=skip_nodes,json=skipNodes,proto3" json:"skip_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1801,6 +1803,13 @@ func (x *GetClusterRequest) GetName() string {
 		return x.Name
 	}
 	return ""
+}
+
+func (x *GetClusterRequest) GetSkipNodes() bool {
+	if x != nil {
+		return x.SkipNodes
+	}
+	return false
 }
 
 type StartClusterRequest struct {
@@ -4669,12 +4678,16 @@ func (x *CancelOperationRequest) GetId() string {
 }
 
 type ConsoleRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Cluster       string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	Guest         string                 `protobuf:"bytes,2,opt,name=guest,proto3" json:"guest,omitempty"`
-	Offset        uint64                 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"` // bytes to skip from the beginning
-	Follow        bool                   `protobuf:"varint,4,opt,name=follow,proto3" json:"follow,omitempty"` // keep streaming new output
-	Tail          uint32                 `protobuf:"varint,5,opt,name=tail,proto3" json:"tail,omitempty"`     // begin at most so many bytes before the end; 0: no limit. Older agents ignore it
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Cluster string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Guest   string                 `protobuf:"bytes,2,opt,name=guest,proto3" json:"guest,omitempty"`
+	Offset  uint64                 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"` // bytes to skip from the beginning
+	Follow  bool                   `protobuf:"varint,4,opt,name=follow,proto3" json:"follow,omitempty"` // keep streaming new output
+	Tail    uint32                 `protobuf:"varint,5,opt,name=tail,proto3" json:"tail,omitempty"`     // begin at most so many bytes before the end; 0: no limit. Older agents ignore it
+	// Read the incarnation that began in this epoch; 0: the present one. For a batch job, a node keeps the last one that
+	// has ended, until the attempt ends. Older agents ignore it, and keep none.
+	Epoch         uint64 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	ReplacedOn    string `protobuf:"bytes,7,opt,name=replaced_on,json=replacedOn,proto3" json:"replaced_on,omitempty"` // the node of that incarnation, if another one has followed it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4744,13 +4757,28 @@ func (x *ConsoleRequest) GetTail() uint32 {
 	return 0
 }
 
+func (x *ConsoleRequest) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *ConsoleRequest) GetReplacedOn() string {
+	if x != nil {
+		return x.ReplacedOn
+	}
+	return ""
+}
+
 type ConsoleChunk struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Data   []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`      // at most 64 KiB
 	Offset uint64                 `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"` // position of the first byte from the beginning; output between two chunks was trimmed
 	// The node has had no room for this console, so output may be missing anywhere in it, without a jump in the offsets.
 	// All later chunks say so, too. The first that does may have no data.
-	Incomplete    bool `protobuf:"varint,3,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	Incomplete    bool   `protobuf:"varint,3,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	Epoch         uint64 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"` // as in the request; 0 from older agents
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4804,6 +4832,13 @@ func (x *ConsoleChunk) GetIncomplete() bool {
 		return x.Incomplete
 	}
 	return false
+}
+
+func (x *ConsoleChunk) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
 }
 
 type ScreenshotRequest struct {
@@ -6321,16 +6356,17 @@ type Cluster struct {
 	CreatedUnixNs int64                  `protobuf:"varint,7,opt,name=created_unix_ns,json=createdUnixNs,proto3" json:"created_unix_ns,omitempty"`
 	Uplinks       []*UplinkStatus        `protobuf:"bytes,8,rep,name=uplinks,proto3" json:"uplinks,omitempty"`
 	// leftovers are guests of an earlier incarnation of the cluster that still exist on a node.
-	Leftovers      []*GuestStatus  `protobuf:"bytes,9,rep,name=leftovers,proto3" json:"leftovers,omitempty"`
-	Schedule       *ScheduleStatus `protobuf:"bytes,10,opt,name=schedule,proto3" json:"schedule,omitempty"`                                                           // absent if the coordinator is too old to have schedules
-	DesiredState   ClusterState    `protobuf:"varint,11,opt,name=desired_state,json=desiredState,proto3,enum=fermata.v1.ClusterState" json:"desired_state,omitempty"` // running or stopped: what the operator's latest command has asked for
-	Recovery       *RecoveryStatus `protobuf:"bytes,12,opt,name=recovery,proto3" json:"recovery,omitempty"`
-	Job            *Job            `protobuf:"bytes,13,opt,name=job,proto3" json:"job,omitempty"`                                                  // that has the cluster, or had it last; absent if the cluster belongs to no job
-	JobEndedUnixNs int64           `protobuf:"varint,14,opt,name=job_ended_unix_ns,json=jobEndedUnixNs,proto3" json:"job_ended_unix_ns,omitempty"` // 0 while that job runs
-	Tier           *TierStatus     `protobuf:"bytes,15,opt,name=tier,proto3" json:"tier,omitempty"`                                                // absent unless the cluster has transient checkpoints, or a schedule for them
-	WaitsWith      string          `protobuf:"bytes,16,opt,name=waits_with,json=waitsWith,proto3" json:"waits_with,omitempty"`                     // ID of the checkpoint that has saved it from a node that left; empty: it has run since
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	Leftovers        []*GuestStatus  `protobuf:"bytes,9,rep,name=leftovers,proto3" json:"leftovers,omitempty"`
+	Schedule         *ScheduleStatus `protobuf:"bytes,10,opt,name=schedule,proto3" json:"schedule,omitempty"`                                                           // absent if the coordinator is too old to have schedules
+	DesiredState     ClusterState    `protobuf:"varint,11,opt,name=desired_state,json=desiredState,proto3,enum=fermata.v1.ClusterState" json:"desired_state,omitempty"` // running or stopped: what the operator's latest command has asked for
+	Recovery         *RecoveryStatus `protobuf:"bytes,12,opt,name=recovery,proto3" json:"recovery,omitempty"`
+	Job              *Job            `protobuf:"bytes,13,opt,name=job,proto3" json:"job,omitempty"`                                                    // that has the cluster, or had it last; absent if the cluster belongs to no job
+	JobEndedUnixNs   int64           `protobuf:"varint,14,opt,name=job_ended_unix_ns,json=jobEndedUnixNs,proto3" json:"job_ended_unix_ns,omitempty"`   // 0 while that job runs
+	Tier             *TierStatus     `protobuf:"bytes,15,opt,name=tier,proto3" json:"tier,omitempty"`                                                  // absent unless the cluster has transient checkpoints, or a schedule for them
+	WaitsWith        string          `protobuf:"bytes,16,opt,name=waits_with,json=waitsWith,proto3" json:"waits_with,omitempty"`                       // ID of the checkpoint that has saved it from a node that left; empty: it has run since
+	IncarnationEpoch uint64          `protobuf:"varint,17,opt,name=incarnation_epoch,json=incarnationEpoch,proto3" json:"incarnation_epoch,omitempty"` // in which its present or last incarnation began; 0: it was never started
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Cluster) Reset() {
@@ -6473,6 +6509,13 @@ func (x *Cluster) GetWaitsWith() string {
 		return x.WaitsWith
 	}
 	return ""
+}
+
+func (x *Cluster) GetIncarnationEpoch() uint64 {
+	if x != nil {
+		return x.IncarnationEpoch
+	}
+	return 0
 }
 
 type GuestStatus struct {
@@ -14095,9 +14138,11 @@ const file_fermata_proto_rawDesc = "" +
 	"\x0fGetImageRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\")\n" +
 	"\rGetImageReply\x12\x18\n" +
-	"\acontent\x18\x01 \x01(\tR\acontent\"'\n" +
+	"\acontent\x18\x01 \x01(\tR\acontent\"F\n" +
 	"\x11GetClusterRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\xe7\x01\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
+	"\n" +
+	"skip_nodes\x18\x02 \x01(\bR\tskipNodes\"\xe7\x01\n" +
 	"\x13StartClusterRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x127\n" +
 	"\x02on\x18\x02 \x03(\v2'.fermata.v1.StartClusterRequest.OnEntryR\x02on\x12-\n" +
@@ -14328,19 +14373,23 @@ const file_fermata_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04wait\x18\x02 \x01(\bR\x04wait\"(\n" +
 	"\x16CancelOperationRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\x84\x01\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xbb\x01\n" +
 	"\x0eConsoleRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05guest\x18\x02 \x01(\tR\x05guest\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x16\n" +
 	"\x06follow\x18\x04 \x01(\bR\x06follow\x12\x12\n" +
-	"\x04tail\x18\x05 \x01(\rR\x04tail\"Z\n" +
+	"\x04tail\x18\x05 \x01(\rR\x04tail\x12\x14\n" +
+	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\x12\x1f\n" +
+	"\vreplaced_on\x18\a \x01(\tR\n" +
+	"replacedOn\"p\n" +
 	"\fConsoleChunk\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x03 \x01(\bR\n" +
-	"incomplete\"C\n" +
+	"incomplete\x12\x14\n" +
+	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\"C\n" +
 	"\x11ScreenshotRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05guest\x18\x02 \x01(\tR\x05guest\"#\n" +
@@ -14480,7 +14529,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\arestart\x18\f \x01(\v2\x19.fermata.v1.RestartReportH\x00R\arestart\x122\n" +
 	"\x06verify\x18\r \x01(\v2\x18.fermata.v1.VerifyReportH\x00R\x06verify\x12/\n" +
 	"\x05drain\x18\x0e \x01(\v2\x17.fermata.v1.DrainReportH\x00R\x05drainB\b\n" +
-	"\x06result\"\xa4\x05\n" +
+	"\x06result\"\xd1\x05\n" +
 	"\aCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x18.fermata.v1.ClusterStateR\x05state\x12\x14\n" +
@@ -14499,7 +14548,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x11job_ended_unix_ns\x18\x0e \x01(\x03R\x0ejobEndedUnixNs\x12*\n" +
 	"\x04tier\x18\x0f \x01(\v2\x16.fermata.v1.TierStatusR\x04tier\x12\x1d\n" +
 	"\n" +
-	"waits_with\x18\x10 \x01(\tR\twaitsWith\"\xfa\x04\n" +
+	"waits_with\x18\x10 \x01(\tR\twaitsWith\x12+\n" +
+	"\x11incarnation_epoch\x18\x11 \x01(\x04R\x10incarnationEpoch\"\xfa\x04\n" +
 	"\vGuestStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12,\n" +

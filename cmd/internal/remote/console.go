@@ -45,6 +45,9 @@ func ReadConsole(
 		} else if err != nil {
 			break
 		}
+		if req.GetReplacedOn() != "" && chunk.GetEpoch() != req.GetEpoch() { // it is that of the present incarnation
+			return end, fault.New(fault.NotFound, "node %s is too old to keep consoles", req.GetReplacedOn())
+		}
 		skipped := max(end, chunk.GetOffset()) - end // agents of earlier versions send no offset
 		if end += skipped + uint64(len(chunk.GetData())); each != nil {
 			err = each(chunk.GetData(), Gap{skipped, chunk.GetIncomplete()})

@@ -108,3 +108,14 @@ func TestReadConsole_KnowsWhereToContinue(t *testing.T) {
 		}
 	}
 }
+
+func TestReadConsole_RefusesAnotherIncarnationThanTheReplacedOne(t *testing.T) {
+	for epoch, want := range map[uint64]uint64{7: 2, 0: 0} { // older agents name no epoch
+		chunks := []*api.ConsoleChunk{{Data: []byte("ab"), Epoch: epoch}}
+		op := oneConsole{stream: &scripted[api.ConsoleChunk]{end: io.EOF, messages: chunks}}
+		next, err := ReadConsole(t.Context(), op, &api.ConsoleRequest{Epoch: 7, ReplacedOn: "n1"}, nil)
+		if next != want || (err != nil) != (want == 0) {
+			t.Errorf("a chunk of epoch %d: read %d bytes, %v; want %d", epoch, next, err, want)
+		}
+	}
+}

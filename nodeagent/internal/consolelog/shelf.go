@@ -1,0 +1,114 @@
+package consolelog
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"fermata/nodeagent/internal/names"
+	"fermata/protocol/api"
+)
+
+// Shelf is a directory that keeps the logs of a batch job's guests after they have been destroyed. They are the job's
+// output, and no checkpoint has them. Each attempt has room for the output of one incarnation.
+type Shelf string
+
+// ShelfIn returns the shelf of the node with that state directory.
+func ShelfIn(stateDir string) Shelf { return Shelf(filepath.Join(stateDir, "consoles")) }
+
+// Label says whose log it is.
+type Label struct {
+	Cluster, Guest string
+	Epoch          uint64 // in which the incarnation began
+}
+
+func (l Label) prefix() string { return fmt.Sprintf("%s.%d.", l.Cluster, l.Epoch) }
+
+func compartment(attempt *api.Job) string {
+	return fmt.Sprintf("%s.%d", attempt.GetId(), attempt.GetAttempt())
+}
+
+// Put moves the log of a guest that has ended to the shelf. A guest that never had a machine gets an empty one. Put may
+// be repeated. limit is as for Guard.
+func (s Shelf) Put(attempt *api.Job, l Label, log string, limit int64) error {
+	if _, err := os.Stat(filepath.Dir(log)); err != nil { // nobody knows what the guest has printed
+		return ignoreAbsence(err)
+	}
+	dir := filepath.Join(string(s), compartment(attempt))
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	_ = Guard(log, limit) // it marks the log if the disk has filled up since the last look
+	path := filepath.Join(dir, l.prefix()+l.Guest)
+	if err := ignoreAbsence(os.Rename(log, path)); err != nil {
+		return err
+	}
+	size, err := dropReserve(path)
+	if err != nil || size == 0 { // guests that never ran must not displace those that did
+		return err
+	}
+	return removeUnless(dir, func(name string) bool { return strings.HasPrefix(name, l.prefix()) })
+}
+
+// dropReserve frees the space beyond the end of a log, which it creates if need be.
+func dropReserve(path string) (size int64, _ error) {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0o600)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close() // nothing was written
+	info, err := f.Stat()
+	if err != nil {
+		return 0, err
+	}
+	return info.Size(), f.Truncate(info.Size())
+}
+
+// Open opens a log for reading. Its error is fs.ErrNotExist if the shelf does not have it.
+func (s Shelf) Open(l Label) (*os.File, error) {
+	if err := errors.Join(names.Check("cluster", l.Cluster), names.Check("guest", l.Guest)); err != nil {
+		return nil, err
+	}
+	attempts, err := os.ReadDir(string(s))
+	if err != nil {
+		return nil, err
+	}
+	for _, attempt := range attempts {
+		path := filepath.Join(string(s), attempt.Name(), l.prefix()+l.Guest)
+		if f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0); !errors.Is(err, fs.ErrNotExist) {
+			return f, err
+		}
+	}
+	return nil, fs.ErrNotExist
+}
+
+// Clear removes the logs of all attempts but these.
+func (s Shelf) Clear(running []*api.Job) error {
+	return removeUnless(string(s), func(name string) bool {
+		return slices.ContainsFunc(running, func(attempt *api.Job) bool { return compartment(attempt) == name })
+	})
+}
+
+func removeUnless(dir string, stays func(name string) bool) error {
+	entries, err := os.ReadDir(dir)
+	err = ignoreAbsence(err)
+	for _, e := range entries {
+		if !stays(e.Name()) {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+		}
+	}
+	return err
+}
+
+func ignoreAbsence(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,89 @@
+package consolelog_test
+
+import (
+	"cmp"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"fermata/nodeagent/internal/consolelog"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+const (
+	shelfLimit = 1 << 20
+	noLog      = "(none)"
+)
+
+var first, second = &api.Job{Id: "7", Attempt: 1}, &api.Job{Id: "8", Attempt: 1}
+
+type shelfRig struct {
+	*testing.T
+	consolelog.Shelf
+}
+
+// put shelves the log of a guest that has printed the text. It does so twice, as a repeated destruction would.
+func (s shelfRig) put(attempt *api.Job, l consolelog.Label, text string) {
+	s.Helper()
+	log := filepath.Join(s.TempDir(), "console.log")
+	var err error
+	if text != noLog {
+		err = os.WriteFile(log, []byte(text), 0o600)
+	}
+	if err := cmp.Or(err, s.Put(attempt, l, log, shelfLimit), s.Put(attempt, l, log, shelfLimit)); err != nil {
+		s.Fatal(err)
+	}
+}
+
+func (s shelfRig) want(logs map[consolelog.Label]string) {
+	s.Helper()
+	for l, want := range logs {
+		got := []byte(noLog)
+		f, err := s.Open(l)
+		if err == nil {
+			got, err = io.ReadAll(f)
+			err = errors.Join(err, f.Close())
+		}
+		if string(got) != want || err != nil && !errors.Is(err, fs.ErrNotExist) {
+			s.Errorf("%v has %q and %v, want %q", l, got, err, want)
+		}
+	}
+}
+
+func label(guest string, epoch uint64) consolelog.Label {
+	return consolelog.Label{Cluster: "c", Guest: guest, Epoch: epoch}
+}
+
+func TestShelf_KeepsTheLastIncarnationThatHasRun(t *testing.T) {
+	s, other := shelfRig{t, consolelog.ShelfIn(t.TempDir())}, consolelog.Label{Cluster: "d", Guest: "g1", Epoch: 1}
+	s.put(second, other, "other")
+	s.put(first, label("g1", 1), "a")
+	s.put(first, label("g2", 1), "b")
+	s.put(first, label("g1", 2), "")
+	s.put(first, label("g2", 2), noLog)
+	s.want(map[consolelog.Label]string{label("g1", 1): "a", label("g2", 1): "b", label("g1", 2): "", label("g2", 2): ""})
+	s.put(first, label("g1", 12), "c")
+	s.want(map[consolelog.Label]string{label("g1", 12): "c", label("g1", 1): noLog, label("g2", 2): noLog, other: "other"})
+	if err := s.Clear([]*api.Job{second, {Id: first.GetId(), Attempt: 2}}); err != nil {
+		t.Fatal(err)
+	}
+	s.want(map[consolelog.Label]string{label("g1", 12): noLog, other: "other"})
+}
+
+func TestShelf_InventsNoLogForAGuestWhoseDirectoryIsGone(t *testing.T) {
+	s := shelfRig{t, consolelog.ShelfIn(t.TempDir())}
+	if err := s.Put(first, label("g1", 1), filepath.Join(t.TempDir(), "gone", "console.log"), shelfLimit); err != nil {
+		t.Fatal(err)
+	}
+	s.want(map[consolelog.Label]string{label("g1", 1): noLog})
+}
+
+func TestShelf_RefusesAPathAsAName(t *testing.T) {
+	if _, err := consolelog.ShelfIn(t.TempDir()).Open(label("x/../../journal", 1)); fault.ClassOf(err) != fault.Invalid {
+		t.Errorf("got %v, want a refusal", err)
+	}
+}
