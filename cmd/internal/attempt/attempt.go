@@ -97,7 +97,7 @@ type Result struct {
 const (
 	// callBudget bounds a call that only reads, and the end of an attempt.
 	callBudget = 15 * time.Second
-	// lookBudget bounds a look before the job leaves. By default, the coordinator waits 3 s for a node that hangs.
+	// lookBudget bounds a look before the job leaves. An older coordinator waits for a node that hangs, by default 3 s.
 	lookBudget = 5 * time.Second
 	// askEndEvery is the pause between two questions for the end of the job, which an administrator may move.
 	askEndEvery = time.Minute
@@ -147,6 +147,7 @@ type attempt struct {
 	fate    fate // of the guests, when the job leaves
 
 	terminated time.Time // when the job was told to terminate, or learnt of its eviction
+	overdue    bool      // it has used up its time for the consoles; see untilLeaving
 
 	waitsWith string // the checkpoint with which the coordinator has taken the cluster off a node that leaves
 
@@ -407,20 +408,21 @@ func (a *attempt) noteProtection(c *api.Cluster) {
 	}
 }
 
-// look notes the present state of the cluster, if a coordinator answers soon. Otherwise the earlier looks remain.
-func (a *attempt) look(ctx context.Context) (answered bool) { return a.lookWithin(ctx, lookBudget) }
+// look notes what the coordinator has recorded about the cluster, and returns that. If none answers soon, it returns
+// nil, and the earlier looks remain.
+func (a *attempt) look(ctx context.Context) *api.Cluster { return a.lookWithin(ctx, lookBudget) }
 
-func (a *attempt) lookWithin(ctx context.Context, budget time.Duration) (answered bool) {
+func (a *attempt) lookWithin(ctx context.Context, budget time.Duration) (c *api.Cluster) {
 	ctx, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
-	err := a.call(ctx, func(conn Conn) error {
-		c, err := conn.GetCluster(ctx, &api.GetClusterRequest{Name: a.cluster})
-		if len(c.GetGuests()) > 0 {
-			a.note(c)
-		}
+	_ = a.call(ctx, func(conn Conn) (err error) { // c tells
+		c, err = conn.GetCluster(ctx, &api.GetClusterRequest{Name: a.cluster, SkipNodes: true})
 		return err
 	})
-	return err == nil
+	if len(c.GetGuests()) > 0 {
+		a.note(c)
+	}
+	return c
 }
 
 // save takes the last checkpoint. At the end of its time, the job keeps a third of the margin to leave. If it
@@ -450,12 +452,7 @@ func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 	var mayHaveStopped bool
 	err := wait.Until(ctx, a.Poll, func() (bool, error) {
 		var err error
-		result, err = a.await(ctx, func(c Conn) remote.Operation {
-			if req.ThenStop {
-				a.awaitStreams(ctx, w)
-			}
-			return remote.Request(c.TakeCheckpoint, req)
-		})
+		result, err = a.await(ctx, func(c Conn) remote.Operation { return remote.Request(c.TakeCheckpoint, req) })
 		mayHaveStopped = mayHaveStopped || req.ThenStop && fault.ClassOf(err) == fault.Unknown
 		if tries--; err == nil || ctx.Err() == nil {
 			last = err
@@ -464,7 +461,7 @@ func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 	})
 	if result.GetCheckpoint() == nil {
 		a.Notice("the last checkpoint has failed: %v", cmp.Or(last, err, ctx.Err()))
-		answered := a.look(context.WithoutCancel(ctx)) // an automatic one may have succeeded meanwhile
+		answered := a.look(context.WithoutCancel(ctx)) != nil // an automatic one may have succeeded meanwhile
 		if a.leaving || mayHaveStopped && !answered {
 			a.fate = stopped // the answer was lost, or a node has left first
 		} else if req.ThenStop {

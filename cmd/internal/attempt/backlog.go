@@ -10,16 +10,19 @@ import (
 	"fermata/protocol/wait"
 )
 
-const backlogPoll = 10 * time.Millisecond
+const (
+	backlogPoll = 10 * time.Millisecond
+	// deadSilence is how long the stream of a stopped guest may deliver nothing, before another one is tried.
+	deadSilence = 5 * time.Second
+)
 
 var errBacklog = fault.New(fault.NoSpace, "the job had to leave before its output had taken all lines of the consoles")
 
-// backlog follows the streams that copy consoles. A stopped guest's console cannot be opened again, but a stream that
-// is open delivers it to its end. That takes time if the job's own output is slow, as a pipe may be.
+// backlog follows the streams that copy consoles. One that is open delivers a stopped guest's console to its end, also
+// if the node does not keep it. That takes time if the job's own output is slow, as a pipe may be.
 type backlog struct {
-	needed atomic.Int32 // streams, at the latest look
-	open   atomic.Int32 // streams
-	flow                // of them all
+	open atomic.Int32 // streams
+	flow              // of them all
 }
 
 // flow shows whether streams deliver.
@@ -54,20 +57,6 @@ func isLeaving(c *api.Cluster) bool {
 	return c.GetWaitsWith() != "" || c.GetDesiredState() == api.ClusterState_CLUSTER_STATE_STOPPED
 }
 
-// awaitStreams comes before the guests are stopped, if their consoles are the job's output. It gives the watcher time
-// to open streams that have broken: after a change of the leading coordinator, one look fails and the next does it.
-func (a *attempt) awaitStreams(ctx context.Context, w *watcher) {
-	if a.Work != nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, 2*a.Poll+time.Second)
-	defer cancel()
-	_ = wait.Until(ctx, backlogPoll, func() (bool, error) { // the checkpoint matters more
-		needed := w.backlog.needed.Load()
-		return needed > 0 && w.backlog.open.Load() >= needed, nil
-	})
-}
-
 // awaitBacklog lets the consoles of guests that were saved and stopped be copied to their ends, if they are the job's
 // output. The next attempt will not print those lines again.
 func (a *attempt) awaitBacklog(ctx context.Context, w *watcher) {
@@ -76,22 +65,7 @@ func (a *attempt) awaitBacklog(ctx context.Context, w *watcher) {
 	}
 	ctx, stop := a.untilLeaving(ctx)
 	defer stop()
-	if w.backlog.await(ctx, callBudget, func() bool { return w.backlog.open.Load() == 0 }) {
+	if w.backlog.await(ctx, deadSilence, func() bool { return w.backlog.open.Load() == 0 }) {
 		w.miss(errBacklog) // already here, because an output that blocks keeps the watcher from stopping
-	}
-}
-
-// missUnread notes a gap unless each console of the stopped guests is known to have been copied to its end, or to its
-// status. The watcher must have stopped.
-func (w *watcher) missUnread() {
-	const unread = "%s may lack output: the job could not read it when the guests were stopped"
-	if len(w.consoles) == 0 {
-		w.miss(fault.New(fault.NoSpace, unread, "a console"))
-	}
-	for _, c := range w.inOrder() {
-		if !c.drained && !c.hasTold {
-			w.miss(fault.New(fault.NoSpace, unread, "the console of guest "+c.guest))
-		}
-		c.missStatus(exitBegun)
 	}
 }

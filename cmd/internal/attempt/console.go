@@ -27,12 +27,19 @@ type console struct {
 	guest    string
 	labelled bool // lines begin with the guest's name
 
-	stop  context.CancelFunc // ends the goroutine that copies
-	done  chan struct{}      // closed when it has ended; nil before the first
-	epoch uint64             // of the guest's incarnation
-	flow  flow
+	stop context.CancelFunc // ends the goroutine that copies
+	done chan struct{}      // closed when it has ended; nil before the first
+	of   incarnation
+	flow flow
 
 	reading // belongs to that goroutine while it runs
+}
+
+// incarnation says whose console is being copied.
+type incarnation struct {
+	epoch    uint64
+	node     string
+	replaced bool // another one has followed it
 }
 
 // reading says how far the console of one incarnation has been copied.
@@ -41,30 +48,21 @@ type reading struct {
 	line     []byte // incomplete
 	exits    exitFinder
 	drained  bool // the guest has ended, and its node has sent all its output
-	complete bool // the guest has ended, and no more of its output can be copied
+	complete bool // likewise, and it has ended by itself, so its last line has been dealt with
 	hasLines bool // its first line has ended
 	hasTold  bool // it has printed its status
 }
 
-// keepCopying makes sure that a goroutine copies the console of the guest's present incarnation. It reports whether
-// the console needs one.
-func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus, copying *sync.WaitGroup) bool {
-	epoch := g.GetEpoch()
-	if epoch == 0 { // the guest's node has not answered
-		return true
+// keepCopying makes sure that a goroutine copies the console of the guest's present incarnation.
+func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus, copying *sync.WaitGroup) {
+	if g.GetEpoch() == 0 { // the guest's node has not answered
+		return
 	}
-	if epoch == c.epoch && c.isCopying() {
-		return true
-	}
-	if epoch != c.epoch {
-		c.leaveIncarnation(ctx)
-		c.epoch, c.reading = epoch, reading{}
-	}
-	if c.complete {
-		return false
+	if c.turnTo(ctx, conn, g.GetEpoch(), g.GetNode()); ctx.Err() != nil || c.isCopying() || c.complete {
+		return
 	}
 	ctx, stop := context.WithCancel(ctx)
-	done, dead := make(chan struct{}), g.GetState() == api.GuestState_GUEST_STATE_DEAD
+	done := make(chan struct{})
 	c.stop, c.done = stop, done
 	c.backlog.open.Add(1)
 	copying.Go(func() {
@@ -73,31 +71,54 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 		defer stop()
 		// After an error, the next look begins again.
 		err := c.copy(ctx, conn, true)
-		c.drained = c.drained || err == nil
-		if dead && !cutShort(err) && ctx.Err() == nil {
-			c.drained = c.drained || isOff(g) // it has no console if it was off when the attempt began
-			c.flush()
+		if c.drained = c.drained || err == nil; !cutShort(err) && ctx.Err() == nil {
+			c.noteEnd(g, err == nil)
 		}
 	})
-	return true
 }
 
-// leaveIncarnation ends the copying for a guest that has been replaced, as by a drain. If the console is the job's
-// output, its stream may first deliver the rest, which the next incarnation does not print. A silent node may be lost.
-func (c *console) leaveIncarnation(ctx context.Context) {
-	if c.done == nil {
+// noteEnd completes the console if its guest had ended by itself before the latest read. A guest that was off when the
+// attempt began has none.
+func (c *console) noteEnd(g *api.GuestStatus, found bool) {
+	if g.GetState() == api.GuestState_GUEST_STATE_DEAD && (found || isOff(g)) {
+		c.missStatus(exitHead)
+		c.flush()
+		c.drained, c.complete = true, true
+	}
+}
+
+// turnTo goes over to another incarnation of the guest, unless ctx ends first.
+func (c *console) turnTo(ctx context.Context, conn Conn, epoch uint64, node string) {
+	if epoch == c.of.epoch {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, max(c.Patience, callBudget))
-	defer cancel()
-	if c.Work == nil && c.flow.await(ctx, time.Second, func() bool { return !c.isCopying() }) {
-		c.miss(errBacklog)
-	}
-	c.stop()
-	<-c.done
-	if c.Work == nil {
+	if c.of.epoch != 0 && c.Work == nil {
+		if c.copyReplaced(ctx, conn); ctx.Err() != nil {
+			return
+		}
 		c.missStatus(exitBegun)
 		c.writeBegunLine()
+	}
+	c.halt()
+	c.of, c.reading = incarnation{epoch: epoch, node: node}, reading{}
+}
+
+// copyReplaced copies the rest for a guest that has been replaced, as by a drain, because the next incarnation does
+// not print it. If its node has been lost, the job goes on without.
+func (c *console) copyReplaced(ctx context.Context, conn Conn) {
+	limited, cancel := context.WithTimeout(ctx, max(c.Patience, callBudget))
+	defer cancel()
+	cut := c.flow.await(limited, time.Second, func() bool { return !c.isCopying() })
+	c.halt()
+	c.of.replaced = true
+	for more := !c.drained; more && !cut; {
+		from := c.offset
+		_, err := c.copyRest(limited, conn)
+		more = err != nil && c.offset > from
+		cut = more && limited.Err() != nil
+	}
+	if cut && ctx.Err() == nil {
+		c.miss(errBacklog)
 	}
 }
 
@@ -110,30 +131,35 @@ func (c *console) isCopying() bool {
 	}
 }
 
+// halt ends the goroutine that copies, if there is one.
+func (c *console) halt() {
+	if c.done != nil {
+		c.stop()
+		<-c.done
+	}
+}
+
 // finish copies what is left of the console. On error some output may be missing, and another call may get it.
 func (c *console) finish(ctx context.Context, conn Conn, g *api.GuestStatus) error {
-	if c.done == nil {
+	if c.halt(); c.done == nil || c.complete {
 		return nil
 	}
-	c.stop()
-	<-c.done
-	if c.complete {
-		return nil
+	found, err := c.copyRest(ctx, conn)
+	if err == nil {
+		c.noteEnd(g, found)
 	}
-	err := c.copyRest(ctx, conn)
-	c.drained = c.drained || err == nil && isOff(g)
 	return err
 }
 
-// copyRest is finish for a console that no goroutine copies.
-func (c *console) copyRest(ctx context.Context, conn Conn) error {
+// copyRest copies what the console has by now, and reports whether its node has it. No goroutine may be copying it.
+func (c *console) copyRest(ctx context.Context, conn Conn) (found bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, callBudget)
 	defer cancel()
-	if err := c.copy(ctx, conn, false); cutShort(err) || ctx.Err() != nil {
-		return fault.Wrap(fault.Unavailable, errors.Join(err, ctx.Err()), "read the last output of guest %s", c.guest)
+	err := c.copy(ctx, conn, false)
+	if cutShort(err) || ctx.Err() != nil {
+		return false, fault.Wrap(fault.Unavailable, errors.Join(err, ctx.Err()), "read the last output of guest %s", c.guest)
 	}
-	c.flush()
-	return nil
+	return err == nil, nil
 }
 
 // cutShort reports whether a console could not be read to its end. Other errors say that the node has no console of
@@ -146,7 +172,10 @@ func cutShort(err error) bool {
 
 // copy copies the console from offset on, until it ends.
 func (c *console) copy(ctx context.Context, conn Conn, follow bool) (err error) {
-	req := &api.ConsoleRequest{Cluster: c.cluster, Guest: c.guest, Offset: c.offset, Follow: follow}
+	req := &api.ConsoleRequest{Cluster: c.cluster, Guest: c.guest, Offset: c.offset, Follow: follow, Epoch: c.of.epoch}
+	if c.of.replaced {
+		req.ReplacedOn = c.of.node
+	}
 	c.offset, err = remote.ReadConsole(ctx, conn, req, func(data []byte, gap remote.Gap) error {
 		if err := gap.Err(c.guest); err != nil {
 			c.miss(err)
@@ -168,18 +197,15 @@ func (c *console) add(data []byte) {
 	}
 }
 
-// flush handles the output of a guest that has ended in the middle of a line.
+// flush ends the last line, of which no later incarnation will print more.
 func (c *console) flush() {
 	if len(c.line) > 0 {
-		if _, told := c.toldStatus(); !told { // otherwise the job is over, and this guest may still be printing
-			c.missStatus(exitHead)
-		}
 		c.endLine()
 	}
 	if status, found := c.exits.scan(""); found {
+		c.hasTold = true
 		c.tell(status)
 	}
-	c.complete = true
 }
 
 // writeBegunLine is for a line of which the next incarnation has only the rest.

@@ -2,12 +2,17 @@ package attempt_test
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
+	"time"
+
+	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/attempt"
 	"fermata/cmd/internal/remote"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
+	"fermata/protocol/wait"
 )
 
 var alone = specified("guests: [{name: g1}]")
@@ -75,4 +80,52 @@ func TestRun_AcceptsAStatusWhileGuestsAreStillPrintingIt(t *testing.T) {
 	if result, err := s.admit(uid, "1", s.nodes[0]).script(consoles.install).wait(); err != nil || result.Status != 0 {
 		t.Errorf("the job has ended with %+v and %v", result, err)
 	}
+}
+
+// racingStatuses lets the first guest print status 0 during the last checkpoint, which cuts the status of the second.
+// The job learns of that checkpoint only when its watcher has seen the stopped cluster.
+type racingStatuses struct {
+	attempt.Conn
+	asked *atomic.Bool
+	looks *atomic.Int32 // at the stopped cluster
+}
+
+func (r racingStatuses) Console(
+	_ context.Context, req *api.ConsoleRequest, _ ...grpc.CallOption,
+) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
+	if req.GetOffset() > 0 || !r.asked.Load() {
+		return &oneChunk{}, nil
+	}
+	printed := map[string]string{guests[0]: "fermata-exit 0\n", guests[1]: "fermata-exit "}
+	return &oneChunk{chunk: &api.ConsoleChunk{Data: []byte(printed[req.GetGuest()])}}, nil
+}
+
+func (r racingStatuses) GetCluster(
+	ctx context.Context, req *api.GetClusterRequest, options ...grpc.CallOption,
+) (*api.Cluster, error) {
+	c, err := r.Conn.GetCluster(ctx, req, options...)
+	if c.GetDesiredState() == api.ClusterState_CLUSTER_STATE_STOPPED {
+		r.looks.Add(1)
+	}
+	return c, err
+}
+
+func (r racingStatuses) TakeCheckpoint(
+	ctx context.Context, req *api.CheckpointRequest, options ...grpc.CallOption,
+) (grpc.ServerStreamingClient[api.Event], error) {
+	r.asked.Store(true)
+	events, err := r.Conn.TakeCheckpoint(ctx, req, options...)
+	return alteredEvents{events, func(*api.Event) error {
+		return wait.Until(ctx, time.Millisecond, func() (bool, error) { return r.looks.Load() > 2, nil })
+	}}, err
+}
+
+func TestRun_FailsIfACheckpointCutsAStatusAfterAnotherGuestHasSucceeded(t *testing.T) {
+	t.Parallel()
+	s, asked, looks := newSite(t), new(atomic.Bool), new(atomic.Int32)
+	race := through(func(conn attempt.Conn) attempt.Conn { return racingStatuses{conn, asked, looks} })
+	j := s.admit(uid, "1", s.nodes[0]).script(race).running()
+	j.warnings <- attempt.Terminate
+	_, err := j.wait()
+	wantClass(t, err, fault.NoSpace, "has cut the line with the status of guest g2")
 }

@@ -151,9 +151,7 @@ func (h *history) end() {
 	result, err := h.job.wait()
 	if saves {
 		took := h.job.said("took")
-		// The consoles' streams end with the coordinator, and the guests may be stopped before the job has new ones.
-		unread := lost && fault.ClassOf(err) == fault.NoSpace && strings.Contains(err.Error(), "may lack output")
-		left := unread || err == nil && result.Outcome == attempt.Paused
+		left := err == nil && result.Outcome == attempt.Paused
 		if h.checkpointed(took); !left || !took && (!lost || strings.HasPrefix(name, "walltime")) {
 			h.t.Fatalf("the attempt has ended with %+v and %v; took a last checkpoint: %t", result, err, took)
 		}

@@ -9,19 +9,18 @@ import (
 	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/attempt"
+	"fermata/coordinator/coordinatortest"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
-	"fermata/protocol/wait"
 )
 
 // outage keeps a job from reading the console of its second guest.
 type outage struct {
-	refusals atomic.Int32 // how many more streams fail; negative: all
-	hangs    bool         // a stream neither delivers nor ends
-	runsOn   bool         // the guests are saved, but not stopped
-	asked    atomic.Bool
-	copied   atomic.Bool // the line of the first guest
-	noted    atomic.Bool // the job has left word of a gap for its next attempt
+	hangs  bool // a stream neither delivers nor ends
+	runsOn bool // the guests are saved, but not stopped
+	asked  atomic.Bool
+	copied atomic.Bool // the line of the first guest
+	noted  atomic.Bool // the job has left word of a gap for its next attempt
 }
 
 func (o *outage) Write(line []byte) (int, error) {
@@ -37,10 +36,9 @@ type outageConn struct {
 func (c outageConn) Console(
 	ctx context.Context, req *api.ConsoleRequest, options ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
-	if req.GetGuest() == guests[0] || c.refusals.Load() == 0 {
+	if req.GetGuest() == guests[0] {
 		return c.Conn.Console(ctx, req, options...)
 	}
-	c.refusals.Add(-1)
 	if c.asked.Store(true); c.hangs && req.GetFollow() {
 		<-ctx.Done()
 	}
@@ -55,9 +53,8 @@ func (c outageConn) TakeCheckpoint(
 }
 
 // start returns a job whose first try to read the console has failed, or hangs.
-func (o *outage) start(t *testing.T, refusals int32, poll time.Duration, changes ...func(*attempt.Config)) *job {
+func (o *outage) start(t *testing.T, poll time.Duration, changes ...func(*attempt.Config)) *job {
 	t.Helper()
-	o.refusals.Store(refusals)
 	s := newSite(t)
 	j := s.admit(uid, "1", s.nodes[:2]...).script(append(changes, func(c *attempt.Config) {
 		c.Poll, c.Console, c.Missed = poll, o, func(error) { o.noted.Store(true) }
@@ -83,7 +80,7 @@ func TestRun_NotesAGapIfAStoppedGuestsConsoleWasNotReadToItsEnd(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			o := &outage{hangs: c.hangs}
-			j := o.start(t, -1, 20*time.Millisecond)
+			j := o.start(t, 20*time.Millisecond)
 			c.leave(j)
 			_, err := j.wait()
 			wantClass(t, err, fault.NoSpace, "the console of guest g2 may lack output")
@@ -97,21 +94,12 @@ func TestRun_NotesAGapIfAStoppedGuestsConsoleWasNotReadToItsEnd(t *testing.T) {
 func TestRun_NotesAGapIfASavedGuestRunsOnAndCannotBeRead(t *testing.T) {
 	t.Parallel()
 	o := &outage{runsOn: true}
-	j := o.start(t, -1, time.Second)
+	j := o.start(t, time.Second)
 	j.warnings <- attempt.Walltime
 	j.site.await("the job is saved", func() bool { return j.said("took") })
 	j.warnings <- attempt.Terminate
 	_, err := j.wait()
 	wantClass(t, err, fault.Aborted, "cannot be read")
-}
-
-func TestRun_OpensABrokenStreamBeforeItStopsTheGuests(t *testing.T) {
-	t.Parallel()
-	var o outage
-	o.start(t, 1, 3*time.Second).preempt()
-	if o.noted.Load() {
-		t.Error("the job has noted a gap")
-	}
 }
 
 // tornConn answers the second time like a coordinator that has read its record before it began to stop the guests.
@@ -174,7 +162,7 @@ func TestRun_NotesAGapIfItCannotLearnWhetherTheGuestsWereStopped(t *testing.T) {
 		t.Run(answer.String(), func(t *testing.T) {
 			t.Parallel()
 			var o outage
-			j := o.start(t, -1, 20*time.Millisecond, printing("ready\n"), (&coordinatorOutage{answer: answer}).install)
+			j := o.start(t, 20*time.Millisecond, printing("ready\n"), (&coordinatorOutage{answer: answer}).install)
 			j.warnings <- attempt.Terminate
 			if _, err := j.wait(); (err != nil) != gap || o.noted.Load() != gap {
 				t.Errorf("the attempt has ended with %v; has it noted a gap? %t", err, o.noted.Load())
@@ -183,26 +171,30 @@ func TestRun_NotesAGapIfItCannotLearnWhetherTheGuestsWereStopped(t *testing.T) {
 	}
 }
 
-// hangingNode makes a last checkpoint end without an answer. From then on, the coordinator waits for that node before
-// it describes the cluster.
-type hangingNode struct{ dyingConn }
-
-func (c hangingNode) GetCluster(
-	ctx context.Context, req *api.GetClusterRequest, options ...grpc.CallOption,
-) (*api.Cluster, error) {
-	if c.begun.Load() {
-		if err := wait.For(ctx, 3*time.Second); err != nil { // the default of timeouts.status
-			return nil, err
-		}
-	}
-	return c.Conn.GetCluster(ctx, req, options...)
+// lostAnswer makes a last checkpoint end without an answer, and lets a node hang from then on.
+type lostAnswer struct {
+	attempt.Conn
+	hang func()
 }
 
-func TestRun_PausesIfAHangingNodeDelaysTheAnswerThatGuestsStillRun(t *testing.T) {
+func (c lostAnswer) TakeCheckpoint(
+	context.Context, *api.CheckpointRequest, ...grpc.CallOption,
+) (grpc.ServerStreamingClient[api.Event], error) {
+	c.hang()
+	return nil, fault.New(fault.Unknown, "no answer")
+}
+
+func TestRun_PausesIfANodeHangsAndItsGuestsStillRun(t *testing.T) {
 	t.Parallel()
-	o, hang := new(outage), &coordinatorOutage{answer: fault.Unknown}
-	j := o.start(t, -1, 20*time.Millisecond, through(func(conn attempt.Conn) attempt.Conn {
-		return hangingNode{dyingConn{conn, hang}}
+	var o outage
+	var j *job
+	j = o.start(t, 20*time.Millisecond, through(func(conn attempt.Conn) attempt.Conn {
+		return lostAnswer{conn, func() { // the site's timeouts.status is longer than the job can wait
+			j.nodes[1].Inject(coordinatortest.Describe, func(ctx context.Context, _ func() error) error {
+				<-ctx.Done()
+				return ctx.Err()
+			})
+		}}
 	}))
 	j.warnings <- attempt.Terminate
 	if result, err := j.wait(); err != nil || result.Outcome != attempt.Paused || o.noted.Load() {

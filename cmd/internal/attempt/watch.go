@@ -109,6 +109,19 @@ func (w *watcher) inOrder() []*console {
 	return slices.SortedFunc(maps.Values(w.consoles), func(a, b *console) int { return cmp.Compare(a.guest, b.guest) })
 }
 
+// forEach calls do for the consoles of all guests together, because a node may hang.
+func (w *watcher) forEach(c *api.Cluster, do func(*console, *api.GuestStatus)) {
+	var all sync.WaitGroup
+	for _, g := range c.GetGuests() {
+		if w.consoles[g.Name] == nil {
+			w.consoles[g.Name] = &console{watcher: w, guest: g.Name, labelled: len(c.Guests) > 1}
+		}
+		one := w.consoles[g.Name]
+		all.Go(func() { do(one, g) })
+	}
+	all.Wait()
+}
+
 // writeBegunLines comes last, because the next attempt has only the rest of a line.
 func (w *watcher) writeBegunLines() {
 	for _, c := range w.inOrder() {
@@ -134,17 +147,10 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, answered func()) error
 		case w.seen <- c:
 		default:
 		}
-		var needed int32
+		w.forEach(c, func(console *console, g *api.GuestStatus) { console.keepCopying(ctx, conn, g, &copying) })
 		for _, g := range c.GetGuests() {
-			if w.consoles[g.Name] == nil {
-				w.consoles[g.Name] = &console{watcher: w, guest: g.Name, labelled: len(c.Guests) > 1}
-			}
-			if w.consoles[g.Name].keepCopying(ctx, conn, g, &copying) {
-				needed++
-			}
 			w.noteResets(g)
 		}
-		w.backlog.needed.Store(needed)
 		e, ended := endingOf(c)
 		if lost := cmp.Or(w.workLost(c), w.outputLost()); lost != nil && e.err == nil {
 			e, ended = ending{err: lost}, true
@@ -152,7 +158,7 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, answered func()) error
 		if ended {
 			// A guest may have printed a status just before it powered off.
 			for _, g := range c.GetGuests() {
-				if isLeaving(c) && w.consoles[g.Name].isCopying() { // no other stream would get the rest
+				if isLeaving(c) && w.consoles[g.Name].isCopying() { // its node may not keep the rest
 					continue
 				}
 				if err := w.consoles[g.Name].finish(ctx, conn, g); err != nil && e.err == nil {

@@ -1,0 +1,106 @@
+package attempt_test
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"google.golang.org/grpc"
+
+	"fermata/cmd/internal/attempt"
+	"fermata/cmd/internal/remote"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+// unfollowed lets a job follow no console, so it gets only what the nodes keep.
+type unfollowed struct {
+	blind  atomic.Bool // the watcher's looks hang, too
+	asked  atomic.Bool // for a console, or for a look that hangs
+	output strings.Builder
+}
+
+func (u *unfollowed) install(c *attempt.Config) {
+	c.Console = &u.output
+	through(func(conn attempt.Conn) attempt.Conn { return unfollowedConn{conn, u} })(c)
+}
+
+type unfollowedConn struct {
+	attempt.Conn
+	*unfollowed
+}
+
+func (c unfollowedConn) Console(
+	ctx context.Context, req *api.ConsoleRequest, options ...grpc.CallOption,
+) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
+	if c.asked.Store(true); req.GetFollow() {
+		return nil, fault.New(fault.Unavailable, "the agent has ended")
+	}
+	return c.Conn.Console(ctx, req, options...)
+}
+
+func (c unfollowedConn) GetCluster(
+	ctx context.Context, req *api.GetClusterRequest, options ...grpc.CallOption,
+) (*api.Cluster, error) {
+	if c.blind.Load() && !req.GetSkipNodes() {
+		c.asked.Store(true)
+		<-ctx.Done()
+	}
+	return c.Conn.GetCluster(ctx, req, options...)
+}
+
+// start returns a job with one guest on the first of its two nodes.
+func (u *unfollowed) start(t *testing.T) *job {
+	t.Helper()
+	s := newSite(t)
+	j := s.admit(uid, "1", s.nodes[:2]...).script(alone, u.install).running()
+	s.await("the job asks", u.asked.Load)
+	return j
+}
+
+func TestRun_CopiesWhatTheNodesKeepOfStoppedGuests(t *testing.T) {
+	t.Parallel()
+	for name, blind := range map[string]bool{"its stream is broken": false, "it has never seen the guests": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			u := new(unfollowed)
+			u.blind.Store(blind)
+			if u.start(t).preempt(); u.output.String() != "guest g1 on n1\n" {
+				t.Errorf("the output is %q", &u.output)
+			}
+		})
+	}
+}
+
+func TestRun_CopiesWhatTheNodesKeepOfReplacedGuests(t *testing.T) {
+	t.Parallel()
+	for name, blind := range map[string]bool{"it sees the new guests": false, "it does not": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			u := new(unfollowed)
+			j := u.start(t)
+			u.blind.Store(blind)
+			must(t, j.checkpoint())
+			must(t, j.call(func(ctx context.Context, c api.OperatorClient) error {
+				req := &api.RestartRequest{Cluster: cluster, Rollback: true, On: map[string]string{"g1": "n2"}}
+				_, err := remote.Request(c.Restart, req).Await(ctx, nil)
+				return err
+			}))
+			if j.preempt(); u.output.String() != "guest g1 on n1\nguest g1 on n2\n" {
+				t.Errorf("the output is %q", &u.output)
+			}
+		})
+	}
+}
+
+func TestConsole_OfAReplacedGuestIsReadOnlyOnTheJobsNodes(t *testing.T) {
+	t.Parallel()
+	j := new(unfollowed).start(t)
+	for _, node := range []string{"n3", "n9"} {
+		wantClass(t, j.call(func(ctx context.Context, c api.OperatorClient) error {
+			_, err := remote.ReadConsole(ctx, c, &api.ConsoleRequest{Cluster: cluster, Guest: "g1", ReplacedOn: node}, nil)
+			return err
+		}), fault.NotFound, "keeps no console of this cluster")
+	}
+}
