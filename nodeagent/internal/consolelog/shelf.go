@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -16,7 +17,7 @@ import (
 )
 
 // Shelf is a directory that keeps the logs of a batch job's guests after they have been destroyed. They are the job's
-// output, and no checkpoint has them. Each attempt has room for the output of one incarnation.
+// output, and no checkpoint has them. Each attempt has room for the output of its last two incarnations.
 type Shelf string
 
 // ShelfIn returns the shelf of the node with that state directory.
@@ -53,7 +54,24 @@ func (s Shelf) Put(attempt *api.Job, l Label, log string, limit int64) error {
 	if err != nil || size == 0 { // guests that never ran must not displace those that did
 		return err
 	}
-	return removeUnless(dir, func(name string) bool { return strings.HasPrefix(name, l.prefix()) })
+	before := lastBefore(dir, l)
+	return removeUnless(dir, func(name string) bool { return prefixOf(name) == l.prefix() || prefixOf(name) == before })
+}
+
+func prefixOf(name string) string { return name[:strings.LastIndexByte(name, '.')+1] }
+
+// lastBefore returns the prefix of the last incarnation before l that has printed something, or "".
+func lastBefore(dir string, l Label) (prefix string) {
+	entries, _ := os.ReadDir(dir) // removeUnless reports that
+	var last uint64
+	for _, e := range entries {
+		number, _, _ := strings.Cut(strings.TrimPrefix(e.Name(), l.Cluster+"."), ".")
+		epoch, _ := strconv.ParseUint(number, 10, 64) // 0 for another cluster
+		if info, err := e.Info(); err == nil && info.Size() > 0 && last < epoch && epoch < l.Epoch {
+			last, prefix = epoch, prefixOf(e.Name())
+		}
+	}
+	return prefix
 }
 
 // dropReserve frees the space beyond the end of a log, which it creates if need be.

@@ -58,7 +58,7 @@ func label(guest string, epoch uint64) consolelog.Label {
 	return consolelog.Label{Cluster: "c", Guest: guest, Epoch: epoch}
 }
 
-func TestShelf_KeepsTheLastIncarnationThatHasRun(t *testing.T) {
+func TestShelf_KeepsTheLastTwoIncarnationsThatHaveRun(t *testing.T) {
 	s, other := shelfRig{t, consolelog.ShelfIn(t.TempDir())}, consolelog.Label{Cluster: "d", Guest: "g1", Epoch: 1}
 	s.put(second, other, "other")
 	s.put(first, label("g1", 1), "a")
@@ -67,7 +67,9 @@ func TestShelf_KeepsTheLastIncarnationThatHasRun(t *testing.T) {
 	s.put(first, label("g2", 2), noLog)
 	s.want(map[consolelog.Label]string{label("g1", 1): "a", label("g2", 1): "b", label("g1", 2): "", label("g2", 2): ""})
 	s.put(first, label("g1", 12), "c")
-	s.want(map[consolelog.Label]string{label("g1", 12): "c", label("g1", 1): noLog, label("g2", 2): noLog, other: "other"})
+	s.want(map[consolelog.Label]string{label("g1", 12): "c", label("g2", 1): "b", label("g2", 2): noLog})
+	s.put(first, label("g1", 13), "d")
+	s.want(map[consolelog.Label]string{label("g1", 13): "d", label("g1", 12): "c", label("g2", 1): noLog})
 	if err := s.Clear([]*api.Job{second, {Id: first.GetId(), Attempt: 2}}); err != nil {
 		t.Fatal(err)
 	}
