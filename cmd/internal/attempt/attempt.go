@@ -66,6 +66,9 @@ type Config struct {
 	Began func(restarted bool) error
 	// Missed, if set, is called once if the output of a job without Work has a gap, by any goroutine.
 	Missed func(gap error)
+	// Doubted, if set, is told of a gap that the job is trying to fill, because it may be killed meanwhile. If it has
+	// succeeded, a call with nil follows.
+	Doubted func(gap error)
 
 	Console    io.Writer                        // gets whole lines
 	RawConsole bool                             // keep the escape sequences in them
@@ -452,7 +455,12 @@ func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 	var mayHaveStopped bool
 	err := wait.Until(ctx, a.Poll, func() (bool, error) {
 		var err error
-		result, err = a.await(ctx, func(c Conn) remote.Operation { return remote.Request(c.TakeCheckpoint, req) })
+		result, err = a.await(ctx, func(c Conn) remote.Operation {
+			if req.ThenStop {
+				a.awaitStreams(ctx, w)
+			}
+			return remote.Request(c.TakeCheckpoint, req)
+		})
 		mayHaveStopped = mayHaveStopped || req.ThenStop && fault.ClassOf(err) == fault.Unknown
 		if tries--; err == nil || ctx.Err() == nil {
 			last = err

@@ -21,8 +21,9 @@ var errBacklog = fault.New(fault.NoSpace, "the job had to leave before its outpu
 // backlog follows the streams that copy consoles. One that is open delivers a stopped guest's console to its end, also
 // if the node does not keep it. That takes time if the job's own output is slow, as a pipe may be.
 type backlog struct {
-	open atomic.Int32 // streams
-	flow              // of them all
+	needed atomic.Int32 // streams, at the latest look
+	open   atomic.Int32 // streams
+	flow                // of them all
 }
 
 // flow shows whether streams deliver.
@@ -55,6 +56,21 @@ func (f *flow) await(ctx context.Context, silence time.Duration, ended func() bo
 // isLeaving reports whether the guests of a cluster are being taken off their nodes, or have been.
 func isLeaving(c *api.Cluster) bool {
 	return c.GetWaitsWith() != "" || c.GetDesiredState() == api.ClusterState_CLUSTER_STATE_STOPPED
+}
+
+// awaitStreams comes before the guests are stopped, if their consoles are the job's output, because older agents keep
+// none. It gives the watcher time to open streams that have broken: after a change of the leading coordinator, one look
+// fails and the next does it.
+func (a *attempt) awaitStreams(ctx context.Context, w *watcher) {
+	if a.Work != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*a.Poll+time.Second)
+	defer cancel()
+	_ = wait.Until(ctx, backlogPoll, func() (bool, error) { // the checkpoint matters more
+		needed := w.backlog.needed.Load()
+		return needed > 0 && w.backlog.open.Load() >= needed, nil
+	})
 }
 
 // awaitBacklog lets the consoles of guests that were saved and stopped be copied to their ends, if they are the job's

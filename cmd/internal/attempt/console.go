@@ -53,13 +53,17 @@ type reading struct {
 	hasTold  bool // it has printed its status
 }
 
-// keepCopying makes sure that a goroutine copies the console of the guest's present incarnation.
-func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus, copying *sync.WaitGroup) {
+// keepCopying makes sure that a goroutine copies the console of the guest's present incarnation. It reports whether
+// the console needs one.
+func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus, copying *sync.WaitGroup) bool {
 	if g.GetEpoch() == 0 { // the guest's node has not answered
-		return
+		return true
 	}
-	if c.turnTo(ctx, conn, g.GetEpoch(), g.GetNode()); ctx.Err() != nil || c.isCopying() || c.complete {
-		return
+	if c.turnTo(ctx, conn, g.GetEpoch(), g.GetNode()); ctx.Err() != nil || c.isCopying() {
+		return true
+	}
+	if c.complete {
+		return false
 	}
 	ctx, stop := context.WithCancel(ctx)
 	done := make(chan struct{})
@@ -75,6 +79,7 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 			c.noteEnd(g, err == nil)
 		}
 	})
+	return true
 }
 
 // noteEnd completes the console if its guest had ended by itself before the latest read. A guest that was off when the

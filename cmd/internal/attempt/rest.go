@@ -13,16 +13,20 @@ import (
 
 const unread = "%s may lack output: the job could not read it when the guests were stopped"
 
-// readRest copies what the consoles have by now. One that cannot be read to its end is a gap, unless its guest has
-// printed its status, or may be gone and delivers nothing. The watcher must have stopped.
+// readRest copies what the consoles of the guests' last incarnation have by now. One that cannot be read to its end is
+// a gap, unless its guest has printed its status, or may be gone and delivers nothing. The watcher must have stopped.
 func (a *attempt) readRest(ctx context.Context, w *watcher) {
+	undrained := func(c *console) bool { return !c.drained }
+	if a.fate == stopped && a.Doubted != nil && w.outputLost() == nil && w.lacks(undrained) {
+		a.Doubted(fault.New(fault.NoSpace, unread, "a console"))
+		defer func() {
+			if w.outputLost() == nil {
+				a.Doubted(nil)
+			}
+		}()
+	}
 	ctx, stop := a.untilLeaving(ctx)
 	defer stop()
-	defer context.AfterFunc(ctx, func() {
-		if a.fate == stopped && w.backlog.writing.Load() > 0 { // an output that blocks keeps this call from returning
-			w.miss(errBacklog)
-		}
-	})()
 	a.catchUp(ctx, w)
 	var required, optional []*console
 	for _, c := range w.inOrder() {
@@ -44,21 +48,25 @@ func (a *attempt) readRest(ctx context.Context, w *watcher) {
 	a.endLines(w)
 }
 
+// lacks reports whether the watcher knows no console, or such a one whose guest has not printed its status.
+func (w *watcher) lacks(such func(*console) bool) bool {
+	return len(w.consoles) == 0 || slices.ContainsFunc(w.inOrder(), func(c *console) bool { return !c.hasTold && such(c) })
+}
+
 // catchUp turns to the last incarnation of the guests, which the watcher may not have seen.
 func (a *attempt) catchUp(ctx context.Context, w *watcher) {
-	if len(w.consoles) > 0 && !w.has(func(c *console) bool { return !c.hasTold && !c.complete }) {
+	if !w.lacks(func(c *console) bool { return !c.complete || a.fate == stopped }) {
 		return
 	}
-	blind := len(w.consoles) == 0 || w.has(func(c *console) bool { return c.of.epoch == 0 })
 	var last *api.Cluster
 	since := time.Now()
 	_ = wait.Until(ctx, a.Poll, func() (bool, error) {
 		last = a.look(ctx)
-		return last != nil || !blind || a.fate != stopped || time.Since(since) > a.Patience, nil
+		return last != nil || a.fate != stopped || time.Since(since) > callBudget, nil
 	})
 	epoch := last.GetIncarnationEpoch() // an older coordinator says 0
 	isOld := func(c *console) bool { return !c.hasTold && epoch > c.of.epoch }
-	if len(w.consoles) == 0 || w.has(isOld) {
+	if w.lacks(isOld) {
 		_ = a.call(ctx, func(conn Conn) error { // the consoles tell
 			w.forEach(last, func(c *console, _ *api.GuestStatus) {
 				if isOld(c) {
@@ -68,14 +76,10 @@ func (a *attempt) catchUp(ctx context.Context, w *watcher) {
 			return nil
 		})
 	}
-	if len(w.consoles) == 0 && a.fate == stopped || w.has(func(c *console) bool {
-		return c.of.epoch != 0 && isOld(c) || !c.hasTold && c.of.replaced
-	}) {
+	if a.fate != abandoned && w.lacks(func(c *console) bool { return isOld(c) || c.of.replaced }) {
 		w.miss(fault.New(fault.NoSpace, unread, "a console"))
 	}
 }
-
-func (w *watcher) has(such func(*console) bool) bool { return slices.ContainsFunc(w.inOrder(), such) }
 
 // glanceAt copies consoles that may be gone, for a second. It returns those that have more, and have told no status.
 func (a *attempt) glanceAt(ctx context.Context, all []*console) (behind []*console) {

@@ -2,9 +2,12 @@ package attempt_test
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -51,10 +54,10 @@ func (c unfollowedConn) GetCluster(
 }
 
 // start returns a job with one guest on the first of its two nodes.
-func (u *unfollowed) start(t *testing.T) *job {
+func (u *unfollowed) start(t *testing.T, changes ...func(*attempt.Config)) *job {
 	t.Helper()
 	s := newSite(t)
-	j := s.admit(uid, "1", s.nodes[:2]...).script(alone, u.install).running()
+	j := s.admit(uid, "1", s.nodes[:2]...).script(append(changes, alone, u.install)...).running()
 	s.await("the job asks", u.asked.Load)
 	return j
 }
@@ -92,6 +95,44 @@ func TestRun_CopiesWhatTheNodesKeepOfReplacedGuests(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRun_LeavesWordOfAGapUntilItHasFilledIt(t *testing.T) {
+	t.Parallel()
+	u := new(unfollowed)
+	var doubts []string
+	u.start(t, func(c *attempt.Config) {
+		c.Doubted = func(gap error) { doubts = append(doubts, fmt.Sprint(gap != nil, " after ", u.output.Len() > 0)) }
+	}).preempt()
+	if want := []string{"true after false", "false after true"}; !slices.Equal(doubts, want) {
+		t.Errorf("gaps, and whether the output had come: %q, want %q", doubts, want)
+	}
+}
+
+// forgetful leads to agents that keep no consoles. The first stream fails.
+type forgetful struct {
+	attempt.Conn
+	streams *atomic.Int32
+}
+
+func (f forgetful) Console(
+	ctx context.Context, req *api.ConsoleRequest, options ...grpc.CallOption,
+) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
+	if !req.GetFollow() {
+		return nil, fault.New(fault.NotFound, "no such guest")
+	} else if f.streams.Add(1) == 1 {
+		return nil, fault.New(fault.Unavailable, "the agent has ended")
+	}
+	return f.Conn.Console(ctx, req, options...)
+}
+
+func TestRun_OpensABrokenStreamBeforeItStopsTheGuests(t *testing.T) {
+	t.Parallel()
+	s, streams := newSite(t), new(atomic.Int32)
+	old := through(func(conn attempt.Conn) attempt.Conn { return forgetful{conn, streams} })
+	j := s.admit(uid, "1", s.nodes[0]).script(alone, old, func(c *attempt.Config) { c.Poll = 3 * time.Second }).running()
+	s.await("the stream breaks", func() bool { return streams.Load() > 0 })
+	j.preempt()
 }
 
 func TestConsole_OfAReplacedGuestIsReadOnlyOnTheJobsNodes(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fermata/cmd/internal/retryable"
@@ -147,7 +148,13 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, answered func()) error
 		case w.seen <- c:
 		default:
 		}
-		w.forEach(c, func(console *console, g *api.GuestStatus) { console.keepCopying(ctx, conn, g, &copying) })
+		var needed atomic.Int32
+		w.forEach(c, func(console *console, g *api.GuestStatus) {
+			if console.keepCopying(ctx, conn, g, &copying) {
+				needed.Add(1)
+			}
+		})
+		w.backlog.needed.Store(needed.Load())
 		for _, g := range c.GetGuests() {
 			w.noteResets(g)
 		}

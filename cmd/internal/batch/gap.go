@@ -26,6 +26,17 @@ func (r *runner) noteGap(gap error) {
 	}
 }
 
+// noteDoubt writes the note for a gap that may still be filled, or takes it back if gap is nil.
+func (r *runner) noteDoubt(gap error) {
+	switch {
+	case r.gaps.earlier != "": // that note stays
+	case gap == nil:
+		r.forgetNote(gapNote)
+	default:
+		_ = jobstate.Save(r.notes, gapNote, gap.Error()) // noteGap follows if it is one
+	}
+}
+
 // noteGapAgain is for when the guests have freed their space, which the note may have lacked.
 func (r *runner) noteGapAgain() {
 	if r.gaps.unnoted == nil {

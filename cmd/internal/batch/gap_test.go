@@ -32,6 +32,34 @@ func TestGap_OutlastsAllButABoot(t *testing.T) {
 	ends(false, 0, 0)
 }
 
+func TestGap_ThatWasBeingFilledCountsOnlyIfTheJobWasKilled(t *testing.T) {
+	doubt := errors.New("lines may be missing")
+	for name, c := range map[string]struct {
+		attempts [][]error // what each notes
+		want     int
+	}{
+		"killed":                     {[][]error{{doubt}}, 8},
+		"filled":                     {[][]error{{doubt, nil}}, 0},
+		"killed, and a later filled": {[][]error{{doubt}, {doubt, nil}}, 8},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			for n, notes := range c.attempts {
+				r := attemptOf(t, "7", n, io.Discard)
+				must(t, r.began(n > 0))
+				for _, gap := range notes {
+					r.noteDoubt(gap)
+				}
+			}
+			r := attemptOf(t, "7", len(c.attempts), io.Discard)
+			must(t, r.began(true))
+			if err := r.conclude(t.Context(), attempt.Result{}, nil); !errors.Is(err, statusOf(c.want)) {
+				t.Errorf("the job has ended with %v, want %d", err, c.want)
+			}
+		})
+	}
+}
+
 func TestGap_IsNotSuspectedInWorkThatHasBooted(t *testing.T) {
 	t.Chdir(t.TempDir())
 	r := attemptOf(t, "7", 0, io.Discard)
