@@ -47,6 +47,8 @@ type Walk struct {
 	Log     func(format string, args ...any)
 	Saw     func(topic, what string)
 	Command func(format string, args ...any) error // runs Fermata as an operator
+	// KillAgent kills the agent of a node, which then starts again.
+	KillAgent func(*rig.Host) error
 	// Await repeats attempt until it succeeds. If its patience ends first, that is a finding of this kind.
 	Await func(ctx context.Context, kind model.Kind, attempt func() error) error
 }
@@ -55,6 +57,7 @@ type Walk struct {
 type batchJob struct {
 	Walk
 	key, dir, image string
+	verb, operands  []string // of its command
 	output          *os.File // of all attempts
 	site            jobSite
 }
@@ -72,7 +75,7 @@ func (w Walk) RunOwn(key string) error {
 
 func (w Walk) runIn(key string, site func(*batchJob) jobSite) (err error) {
 	j := &batchJob{Walk: w, key: key, dir: w.Rig.Path(key, "run"), image: w.Rig.Path(key, "image.oci")}
-	j.site = site(j)
+	j.site, j.verb, j.operands = site(j), []string{"run"}, []string{j.image, "sh", "/job.sh"}
 	interrupt, how := j.warn, "saved"
 	if w.Rand.IntN(2) == 0 {
 		interrupt, how = j.kill, "killed"
@@ -107,20 +110,26 @@ func (j *batchJob) prepare() (want tree.Tree, err error) {
 		part := strings.Repeat(fmt.Sprintln(j.Rand.Uint64()), 1+j.Rand.IntN(10000))
 		inputs[fmt.Sprint("part", stage+1)], joined = part, joined+part
 	}
-	layer := j.Rig.Path(j.key, "layer") // the guests add BusyBox
-	err = errors.Join(j.Rig.OfferJobs(j.Ctx, j.GuestDir), os.MkdirAll(j.dir, 0o755), os.MkdirAll(layer, 0o755),
-		os.Chown(j.dir, rig.JobUser, rig.JobUser), os.WriteFile(layer+"/job.sh", []byte(jobScript), 0o644))
+	err = j.prepareImage(v1.Config{}, jobScript)
 	for name, content := range inputs {
 		path := filepath.Join(j.dir, name)
 		err = errors.Join(err, os.WriteFile(path, []byte(content), 0o644), os.Chown(path, rig.JobUser, rig.JobUser))
 	}
+	return tree.Tree{"joined": file(joined), "log": file(inputs["log"] + joined)}, err
+}
+
+// prepareImage makes an image with the script in /job.sh, an empty directory, and the file for the output.
+func (j *batchJob) prepareImage(config v1.Config, script string) error {
+	layer := j.Rig.Path(j.key, "layer") // the guests add BusyBox
+	err := errors.Join(j.Rig.OfferJobs(j.Ctx, j.GuestDir), os.MkdirAll(j.dir, 0o755), os.MkdirAll(layer, 0o755),
+		os.Chown(j.dir, rig.JobUser, rig.JobUser), os.WriteFile(layer+"/job.sh", []byte(script), 0o644))
 	if err == nil {
-		err = containers.Write(j.Ctx, j.image, v1.Config{}, layer)
+		err = containers.Write(j.Ctx, j.image, config, layer)
 	}
 	if err == nil {
 		j.output, err = os.OpenFile(j.Rig.Path(j.key, "output"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	}
-	return tree.Tree{"joined": file(joined), "log": file(inputs["log"] + joined)}, err
+	return err
 }
 
 func (j *batchJob) printed() string {
@@ -139,7 +148,7 @@ type running struct {
 // attempt runs the job between its prolog and its epilog, while accompany leads it to its end.
 func (j *batchJob) attempt(suffix string, accompany func(running) error) error {
 	id := j.key + suffix
-	cmd, err := j.site.begin(id, "--key", j.key, "--memory=192MiB", "--interval=never", j.image, "sh", "/job.sh")
+	cmd, err := j.site.begin(id, append([]string{"--key", j.key, "--memory=192MiB", "--interval=never"}, j.operands...)...)
 	if err != nil {
 		return err
 	}

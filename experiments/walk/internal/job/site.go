@@ -28,7 +28,7 @@ type jobSite interface {
 type installedSite struct{ *batchJob }
 
 func (s installedSite) begin(id string, args ...string) (*exec.Cmd, error) {
-	return s.Rig.RunCommand(s.Ctx, id, s.dir, args...), s.Rig.BeginJob(s.Ctx, id)
+	return s.Rig.RunCommand(s.Ctx, s.verb, id, s.dir, args...), s.Rig.BeginJob(s.Ctx, id)
 }
 
 func (s installedSite) end(id string) error          { return s.Rig.EndJob(s.Ctx, id) }

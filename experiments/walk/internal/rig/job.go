@@ -72,12 +72,12 @@ func (r *Rig) hook(ctx context.Context, args ...string) error {
 	return nil
 }
 
-// RunCommand returns the user's "fermata run" for a job on both nodes. It has a session of its own.
-func (r *Rig) RunCommand(ctx context.Context, id, dir string, args ...string) *exec.Cmd {
+// RunCommand returns the user's "fermata run" or "fermata job run" for a job on both nodes, in a session of its own.
+func (r *Rig) RunCommand(ctx context.Context, verb []string, id, dir string, args ...string) *exec.Cmd {
 	site := r.Path("site")
 	return r.asJobUser(ctx, dir,
 		[]string{"FERMATA_JOBS_DIR=" + r.Path(r.Nodes[0].Name, "jobs"), "FERMATA_CONTAINER_CACHE=" + site + "/cache"},
-		append([]string{"run", "--job", id, "--nodes=2", "--launcher=sh " + site + "/launcher"}, args...))
+		slices.Concat(verb, []string{"--job", id, "--nodes=2", "--launcher=sh " + site + "/launcher"}, args))
 }
 
 // OwnRunCommand is RunCommand for a job that brings its own daemons, and keeps its checkpoints in private.

@@ -108,6 +108,7 @@ var steps = []step{
 	{"login", plan.Work, 8, contained | staple | onRound, nil, (*act).login},
 	{"job", plan.Solo, 3, contained | staple, nil, (*act).job},
 	{"own-job", plan.Solo, 2, contained | staple, nil, (*act).ownJob},
+	{"console-job", plan.Solo, 2, contained | staple, nil, (*act).consoleJob},
 
 	{"campaign-run", plan.Work, 1, ofCampaign, plannedPoints, startCampaign(campaign.Run)},
 	{"campaign-explore", plan.Work, 1, ofCampaign, plannedPoints, startCampaign(campaign.Explore)},
