@@ -223,7 +223,11 @@ func (k *Keeper) setAside(ctx context.Context, c *guest.Cluster, g *guest.Guest)
 	}
 	ctx, cancel := context.WithTimeout(ctx, guest.DiskBudget)
 	defer cancel()
-	return g.Machine.Abandon(ctx)
+	if err := g.Machine.Abandon(ctx); err != nil {
+		return err
+	}
+	k.shelveConsole(g, true)
+	return nil
 }
 
 // takeOver gives the builder's guest the machine of the earlier one, if that was kept.

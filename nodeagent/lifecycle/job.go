@@ -69,14 +69,20 @@ func (k *Keeper) joinJob(g *guest.Guest) error {
 	return nil
 }
 
-// shelveConsole keeps the console of a job's guest that has ended, because the job may not have copied all of it.
-func (k *Keeper) shelveConsole(g *guest.Guest) {
+// shelveConsole keeps the console of a job's guest that prints no more, because the job may not have copied all of it.
+// A guest that is put back in place leaves its log to the next incarnation.
+func (k *Keeper) shelveConsole(g *guest.Guest, inPlace bool) {
 	output := g.Owner().Output()
 	if g.Spec.Job == nil || len(output) == 0 || g.Replaced() {
 		return
 	}
 	label := consolelog.Label{Cluster: g.Cluster, Guest: g.Spec.Name, Epoch: g.Epoch}
-	if err := consolelog.ShelfIn(k.Host.StateDir).Put(g.Spec.Job, label, output[0], k.Wire.ConsoleBytes); err != nil {
+	shelf := consolelog.ShelfIn(k.Host.StateDir)
+	keep := shelf.Put
+	if inPlace {
+		keep = shelf.Copy
+	}
+	if err := keep(g.Spec.Job, label, output[0], k.Wire.ConsoleBytes); err != nil {
 		k.Host.Log.Warn("cannot keep a console for its job", "cluster", g.Cluster, "guest", g.Spec.Name, "error", err)
 	}
 }

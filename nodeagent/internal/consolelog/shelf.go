@@ -3,6 +3,7 @@ package consolelog
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -38,6 +39,42 @@ func compartment(attempt *api.Job) string {
 // Put moves the log of a guest that has ended to the shelf. A guest that never had a machine gets an empty one. Put may
 // be repeated. limit is as for Guard.
 func (s Shelf) Put(attempt *api.Job, l Label, log string, limit int64) error {
+	return s.add(attempt, l, log, limit, os.Rename)
+}
+
+// Copy is Put for a log that the next incarnation goes on using.
+func (s Shelf) Copy(attempt *api.Job, l Label, log string, limit int64) error {
+	return s.add(attempt, l, log, limit, copyLog)
+}
+
+// copyLog copies what has not been trimmed, and the mark. The copy appears only when it is whole.
+func copyLog(from, to string) error {
+	log, err := os.OpenFile(from, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	partial, err := os.OpenFile(to+"~", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	if kept, none := log.Seek(0, unix.SEEK_DATA); none == nil {
+		_, err = partial.Seek(kept, io.SeekStart)
+	}
+	if err == nil {
+		_, err = io.Copy(partial, log)
+	}
+	incomplete, unknown := Incomplete(log)
+	if incomplete {
+		err = errors.Join(err, Mark(partial))
+	}
+	if err := errors.Join(err, unknown, partial.Close()); err != nil {
+		return errors.Join(err, os.Remove(partial.Name()))
+	}
+	return os.Rename(partial.Name(), to)
+}
+
+func (s Shelf) add(attempt *api.Job, l Label, log string, limit int64, transfer func(from, to string) error) error {
 	if _, err := os.Stat(filepath.Dir(log)); err != nil { // nobody knows what the guest has printed
 		return ignoreAbsence(err)
 	}
@@ -47,7 +84,7 @@ func (s Shelf) Put(attempt *api.Job, l Label, log string, limit int64) error {
 	}
 	_ = Guard(log, limit) // it marks the log if the disk has filled up since the last look
 	path := filepath.Join(dir, l.prefix()+l.Guest)
-	if err := ignoreAbsence(os.Rename(log, path)); err != nil {
+	if err := ignoreAbsence(transfer(log, path)); err != nil {
 		return err
 	}
 	size, err := dropReserve(path)

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"fermata/nodeagent/internal/consolelog"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -74,6 +76,29 @@ func TestShelf_KeepsTheLastTwoIncarnationsThatHaveRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.want(map[consolelog.Label]string{label("g1", 12): noLog, other: "other"})
+}
+
+func TestShelf_CopiesALogWithItsOffsetsAndItsMark(t *testing.T) {
+	const trimmed = 1 << 20
+	s, l := consolelog.ShelfIn(t.TempDir()), label("g1", 1)
+	log, err := os.Create(filepath.Join(t.TempDir(), "console.log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = log.WriteAt([]byte("rest"), trimmed)
+	err = cmp.Or(err, consolelog.Mark(log), s.Copy(first, l, log.Name(), shelfLimit), log.Close(),
+		consolelog.Begin(log.Name(), shelfLimit))
+	kept, absent := s.Open(l)
+	if err := cmp.Or(err, absent); err != nil {
+		t.Fatal(err)
+	}
+	at, err := kept.Seek(0, unix.SEEK_DATA)
+	rest, unread := io.ReadAll(kept)
+	marked, unknown := consolelog.Incomplete(kept)
+	err = cmp.Or(err, unread, unknown, kept.Close())
+	if err != nil || at != trimmed || string(rest) != "rest" || !marked {
+		t.Errorf("the copy has %q at %d; is it marked? %t; %v", rest, at, marked, err)
+	}
 }
 
 func TestShelf_InventsNoLogForAGuestWhoseDirectoryIsGone(t *testing.T) {
