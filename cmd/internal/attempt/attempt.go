@@ -151,6 +151,7 @@ type attempt struct {
 
 	terminated time.Time // when the job was told to terminate, or learnt of its eviction
 	overdue    bool      // it has used up its time for the consoles; see untilLeaving
+	suspected  error     // a gap in them that it is trying to fill
 
 	waitsWith string // the checkpoint with which the coordinator has taken the cluster off a node that leaves
 
@@ -468,7 +469,9 @@ func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 		return !retryable.JobCall.Has(err) || tries <= 0 && time.Now().After(until), nil
 	})
 	if result.GetCheckpoint() == nil {
-		a.Notice("the last checkpoint has failed: %v", cmp.Or(last, err, ctx.Err()))
+		if fault.ClassOf(last) != fault.Invalid || !a.awaitFinish(ctx, w) {
+			a.Notice("the last checkpoint has failed: %v", cmp.Or(last, err, ctx.Err()))
+		}
 		answered := a.look(context.WithoutCancel(ctx)) != nil // an automatic one may have succeeded meanwhile
 		if a.leaving || mayHaveStopped && !answered {
 			a.fate = stopped // the answer was lost, or a node has left first
@@ -492,6 +495,17 @@ func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 	if ended || a.leaving {
 		a.fate = stopped
 	}
+}
+
+// awaitFinish reports whether the guests have finished their work, which may be why they cannot be saved. It gives the
+// watcher time for a look.
+func (a *attempt) awaitFinish(ctx context.Context, w *watcher) bool {
+	if a.Work != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*a.Poll+time.Second)
+	defer cancel()
+	return wait.Until(ctx, backlogPoll, func() (bool, error) { return w.finished.Load(), nil }) == nil
 }
 
 var reasons = map[Warning]string{

@@ -23,6 +23,7 @@ var errBacklog = fault.New(fault.NoSpace, "the job had to leave before its outpu
 type backlog struct {
 	needed atomic.Int32 // streams, at the latest look
 	open   atomic.Int32 // streams
+	cut    atomic.Bool  // there is no time for another piece
 	flow                // of them all
 }
 
@@ -69,7 +70,7 @@ func (a *attempt) awaitStreams(ctx context.Context, w *watcher) {
 	defer cancel()
 	_ = wait.Until(ctx, backlogPoll, func() (bool, error) { // the checkpoint matters more
 		needed := w.backlog.needed.Load()
-		return needed > 0 && w.backlog.open.Load() >= needed, nil
+		return needed > 0 && w.backlog.open.Load() >= needed || w.finished.Load(), nil
 	})
 }
 
@@ -82,6 +83,7 @@ func (a *attempt) awaitBacklog(ctx context.Context, w *watcher) {
 	ctx, stop := a.untilLeaving(ctx)
 	defer stop()
 	if w.backlog.await(ctx, deadSilence, func() bool { return w.backlog.open.Load() == 0 }) {
-		w.miss(errBacklog) // already here, because an output that blocks keeps the watcher from stopping
+		w.backlog.cut.Store(true)
+		a.suspect(w, errBacklog) // already here, because an output that blocks keeps the watcher from stopping
 	}
 }

@@ -27,6 +27,7 @@ type slowLog struct {
 	runsOn    bool                   // the guests are saved, but not stopped
 	answers   func(*api.Event) error // if set, it alters the result of the last checkpoint
 	stalls    bool                   // the test closes leaving
+	kept      bool                   // its node keeps the log of a stopped guest
 	leaving   chan struct{}
 	pace      time.Duration
 	breaks    error // ends each stream; nil: io.EOF
@@ -104,7 +105,7 @@ func (c slowConn) Console(
 	if req.GetGuest() == guests[0] {
 		return c.Conn.Console(ctx, req, options...)
 	}
-	if c.log.gone.Load() {
+	if c.log.gone.Load() && !c.log.kept {
 		return nil, fault.New(fault.NotFound, "no such console")
 	}
 	rest := strings.Join(c.log.lines, "")[req.GetOffset():]
@@ -261,6 +262,21 @@ func TestRun_NotesAGapIfItCannotWaitForItsBacklog(t *testing.T) {
 	wantClass(t, err, fault.NoSpace, "before its output had taken all lines")
 	if len(noted) == 0 {
 		t.Error("the next attempt will not know of the gap")
+	}
+}
+
+func TestRun_HasNoGapIfThePieceThatItFinishesLateIsTheLast(t *testing.T) {
+	t.Parallel()
+	log, doubted := newSlowLog(""), make(chan error, 2)
+	log.lines, log.stalls, log.kept = []string{"line\n"}, true, true
+	j := log.start(t, func(c *attempt.Config) { c.Poll, c.Doubted = 3*time.Second, func(gap error) { doubted <- gap } })
+	j.warnings <- attempt.Walltime
+	j.site.await("the job is saved", func() bool { return j.said("took") })
+	j.warnings <- attempt.Terminate
+	j.site.await("its time is up", func() bool { return len(doubted) > 0 })
+	close(log.leaving)
+	if result, err := j.wait(); err != nil || result.Outcome != attempt.Paused || len(doubted) != 2 {
+		t.Errorf("the attempt has ended with %+v and %v, and has had %d doubts", result, err, len(doubted))
 	}
 }
 

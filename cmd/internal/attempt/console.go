@@ -116,7 +116,7 @@ func (c *console) copyReplaced(ctx context.Context, conn Conn) {
 	cut := c.flow.await(limited, time.Second, func() bool { return !c.isCopying() })
 	c.halt()
 	c.of.replaced = true
-	for more := !c.drained; more && !cut; {
+	for more := true; more && !cut; { // also if its stream has ended, as a rollback in place cuts that short
 		from := c.offset
 		_, err := c.copyRest(limited, conn)
 		more = err != nil && c.offset > from
@@ -184,6 +184,10 @@ func (c *console) copy(ctx context.Context, conn Conn, follow bool) (err error) 
 	c.offset, err = remote.ReadConsole(ctx, conn, req, func(data []byte, gap remote.Gap) error {
 		if err := gap.Err(c.guest); err != nil {
 			c.miss(err)
+		}
+		if len(data) > 0 && c.backlog.cut.Load() {
+			c.miss(errBacklog)
+			return errBacklog
 		}
 		if len(data) > 0 {
 			c.backlog.write(func() { c.flow.write(func() { c.add(data) }) })

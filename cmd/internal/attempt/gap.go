@@ -54,6 +54,14 @@ func (w *watcher) outputLost() error {
 			"but cannot end with status 0; --fresh starts over")
 }
 
+// suspect leaves word of a gap that the job may still fill, because it may be killed meanwhile.
+func (a *attempt) suspect(w *watcher, gap error) {
+	if a.suspected == nil && w.outputLost() == nil && a.Doubted != nil {
+		a.Doubted(gap)
+	}
+	a.suspected = cmp.Or(a.suspected, gap)
+}
+
 // judgeOutput corrects the result of an attempt whose consoles are its output. The watcher must have stopped.
 func (a *attempt) judgeOutput(ctx context.Context, w *watcher, result Result) (Result, error) {
 	if result.Status == 0 {
@@ -61,6 +69,11 @@ func (a *attempt) judgeOutput(ctx context.Context, w *watcher, result Result) (R
 		if status, told := w.toldStatus(); told {
 			result = Result{Outcome: Finished, Status: status, Evicted: result.Evicted}
 		}
+	} else if a.suspected != nil {
+		w.miss(a.suspected)
+	}
+	if a.suspected != nil && w.outputLost() == nil && a.Doubted != nil {
+		a.Doubted(nil)
 	}
 	if lost := w.outputLost(); lost != nil && result.Status == 0 {
 		return Result{}, lost

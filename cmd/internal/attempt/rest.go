@@ -16,14 +16,8 @@ const unread = "%s may lack output: the job could not read it when the guests we
 // readRest copies what the consoles of the guests' last incarnation have by now. One that cannot be read to its end is
 // a gap, unless its guest has printed its status, or may be gone and delivers nothing. The watcher must have stopped.
 func (a *attempt) readRest(ctx context.Context, w *watcher) {
-	undrained := func(c *console) bool { return !c.drained }
-	if a.fate == stopped && a.Doubted != nil && w.outputLost() == nil && w.lacks(undrained) {
-		a.Doubted(fault.New(fault.NoSpace, unread, "a console"))
-		defer func() {
-			if w.outputLost() == nil {
-				a.Doubted(nil)
-			}
-		}()
+	if a.fate == stopped && w.lacks(func(c *console) bool { return !c.drained }) {
+		a.suspect(w, fault.New(fault.NoSpace, unread, "a console"))
 	}
 	ctx, stop := a.untilLeaving(ctx)
 	defer stop()
@@ -64,6 +58,7 @@ func (a *attempt) catchUp(ctx context.Context, w *watcher) {
 		last = a.look(ctx)
 		return last != nil || a.fate != stopped || time.Since(since) > callBudget, nil
 	})
+	defer w.noteSkipped(last)
 	epoch := last.GetIncarnationEpoch() // an older coordinator says 0
 	isOld := func(c *console) bool { return !c.hasTold && epoch > c.of.epoch }
 	if w.lacks(isOld) {
@@ -122,6 +117,8 @@ func (a *attempt) readOut(ctx context.Context, c *console, patience time.Duratio
 		return false, nil
 	})
 	switch {
+	case !found && c.backlog.cut.Load():
+		return errBacklog
 	case a.fate == stopped && !found:
 		return fault.New(fault.NoSpace, unread, "the console of guest "+c.guest)
 	case err != nil:

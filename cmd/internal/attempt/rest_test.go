@@ -21,6 +21,8 @@ import (
 type unfollowed struct {
 	blind  atomic.Bool // the watcher's looks hang, too
 	asked  atomic.Bool // for a console, or for a look that hangs
+	hangs  atomic.Bool // a look
+	looks  atomic.Int32
 	output strings.Builder
 }
 
@@ -46,8 +48,9 @@ func (c unfollowedConn) Console(
 func (c unfollowedConn) GetCluster(
 	ctx context.Context, req *api.GetClusterRequest, options ...grpc.CallOption,
 ) (*api.Cluster, error) {
-	if c.blind.Load() && !req.GetSkipNodes() {
+	if c.looks.Add(1); c.blind.Load() && !req.GetSkipNodes() {
 		c.asked.Store(true)
+		c.hangs.Store(true)
 		<-ctx.Done()
 	}
 	return c.Conn.GetCluster(ctx, req, options...)
@@ -76,6 +79,66 @@ func TestRun_CopiesWhatTheNodesKeepOfStoppedGuests(t *testing.T) {
 	}
 }
 
+// rollBack restarts the job's only guest on a node.
+func (j *job) rollBack(node string) {
+	j.site.t.Helper()
+	must(j.site.t, j.call(func(ctx context.Context, c api.OperatorClient) error {
+		req := &api.RestartRequest{Cluster: cluster, Rollback: true, On: map[string]string{"g1": node}}
+		_, err := remote.Request(c.Restart, req).Await(ctx, nil)
+		return err
+	}))
+}
+
+func TestRun_FailsIfItsGuestsGoOnFromAnIncarnationThatItHasNotSeen(t *testing.T) {
+	t.Parallel()
+	for name, saved := range map[string]bool{"that was saved": true, "whose work is repeated": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			u := new(unfollowed)
+			j := u.start(t)
+			must(t, j.checkpoint())
+			looks := u.looks.Load()
+			j.site.await("the job learns of the checkpoint", func() bool { return u.looks.Load() > looks+1 })
+			u.blind.Store(true)
+			j.site.await("the job's look hangs", u.hangs.Load)
+			if j.rollBack("n2"); saved {
+				must(t, j.checkpoint())
+			}
+			j.rollBack("n1")
+			j.warnings <- attempt.Terminate
+			if _, err := j.wait(); saved {
+				wantClass(t, err, fault.NoSpace, "restarted several times")
+			} else {
+				must(t, err)
+			}
+		})
+	}
+}
+
+func TestRun_FinishesIfItsGuestsWereOffBeforeItsLastCheckpoint(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	j := s.admit(uid, "1", s.nodes[0]).script(alone, func(c *attempt.Config) { c.Poll = 3 * time.Second },
+		through(func(conn attempt.Conn) attempt.Conn { return poweringOff{conn, s.nodes[0]} })).running()
+	j.warnings <- attempt.Terminate
+	if result, err := j.wait(); err != nil || result != (attempt.Result{}) || j.said("the last checkpoint has failed") {
+		t.Errorf("the job has ended with %+v and %v", result, err)
+	}
+}
+
+// poweringOff lets the only guest power off during a checkpoint, which its agent then refuses.
+type poweringOff struct {
+	attempt.Conn
+	node *node
+}
+
+func (p poweringOff) TakeCheckpoint(
+	context.Context, *api.CheckpointRequest, ...grpc.CallOption,
+) (grpc.ServerStreamingClient[api.Event], error) {
+	p.node.EndAs(cluster, "g1", "powered off", api.GuestEnding_GUEST_ENDING_POWERED_OFF)
+	return nil, fault.New(fault.Invalid, "guest g1 has ended")
+}
+
 func TestRun_CopiesWhatTheNodesKeepOfReplacedGuests(t *testing.T) {
 	t.Parallel()
 	for name, blind := range map[string]bool{"it sees the new guests": false, "it does not": true} {
@@ -85,11 +148,7 @@ func TestRun_CopiesWhatTheNodesKeepOfReplacedGuests(t *testing.T) {
 			j := u.start(t)
 			u.blind.Store(blind)
 			must(t, j.checkpoint())
-			must(t, j.call(func(ctx context.Context, c api.OperatorClient) error {
-				req := &api.RestartRequest{Cluster: cluster, Rollback: true, On: map[string]string{"g1": "n2"}}
-				_, err := remote.Request(c.Restart, req).Await(ctx, nil)
-				return err
-			}))
+			j.rollBack("n2")
 			if j.preempt(); u.output.String() != "guest g1 on n1\nguest g1 on n2\n" {
 				t.Errorf("the output is %q", &u.output)
 			}

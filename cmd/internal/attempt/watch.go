@@ -29,8 +29,11 @@ type watcher struct {
 	seen  chan *api.Cluster // gets the cluster after each look, unless the previous one is still there
 	ended chan ending       // gets the first ending
 
-	resets   map[string]uint64   // by guest, at the previous look; only run uses it
-	consoles map[string]*console // by guest; it belongs to run until that returns
+	finished atomic.Bool // the guests have ended their work
+
+	resets    map[string]uint64   // by guest, at the previous look; only run uses it
+	consoles  map[string]*console // by guest; it belongs to run until that returns
+	sightings sightings           // likewise
 
 	writing sync.Mutex // serialises writes to Console
 	backlog backlog
@@ -81,6 +84,7 @@ func (w *watcher) end(e ending) {
 	}
 	select {
 	case w.ended <- e:
+		w.finished.Store(e.err == nil)
 	default:
 	}
 }
@@ -155,6 +159,7 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, answered func()) error
 			}
 		})
 		w.backlog.needed.Store(needed.Load())
+		w.noteSkipped(c)
 		for _, g := range c.GetGuests() {
 			w.noteResets(g)
 		}
