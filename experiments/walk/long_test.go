@@ -10,7 +10,6 @@ import (
 	"fermata/experiments/walk/internal/image/content"
 	"fermata/experiments/walk/internal/model"
 	"fermata/experiments/walk/internal/plan"
-	"fermata/experiments/walk/internal/tally"
 	"fermata/protocol/mustrun"
 )
 
@@ -78,13 +77,16 @@ func TestLong_WalkJob(t *testing.T) { walkJobs(t, "job") }
 // TestLong_WalkOwnJob has the same without an installation. It takes about 4 minutes.
 func TestLong_WalkOwnJob(t *testing.T) { walkJobs(t, "own-job") }
 
-// TestLong_WalkConsoleJob has a job whose output is its consoles. It takes about 2 minutes.
+// TestLong_WalkConsoleJob has two jobs whose output is their consoles. It takes about 2 minutes.
 func TestLong_WalkConsoleJob(t *testing.T) {
 	cfg := prepared(t, "-seed", containerSeed).nth(0)
-	cfg.Script = []plan.Move{{Step: "console-job"}}
+	cfg.Script = []plan.Move{{Step: "console-job", Seed: 0}, {Step: "console-job", Seed: 4}}
 	out, err := walkSeed(t.Context(), cfg, t.Output())
-	if err != nil || out.Finding != nil || out.Tally.Outcomes["console-job"][tally.Succeeded] != 1 {
-		t.Fatalf("found %v, %v; the outcomes are %v", out.Finding, err, out.Tally.Outcomes)
+	if err != nil || out.Finding != nil {
+		t.Fatalf("found %v, %v", out.Finding, err)
+	}
+	if ways := out.Tally.Seen["ways to replace the guests of jobs"]; ways["restart"] != 1 || ways["rollback"] != 1 {
+		t.Errorf("the guests were replaced by %v", ways)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -25,8 +26,8 @@ var (
 )
 
 // RunConsoles runs a job whose output is the consoles of its guests. While the job is suspended, an agent is killed,
-// and the guests are saved, stopped and restarted. The job then pauses, and a second attempt completes it. Its output
-// must have each line once.
+// and the guests are saved and replaced. The job then pauses, and a second attempt completes it. Its output must have
+// each line once, except for the work that a rollback repeats.
 func (w Walk) RunConsoles(key string) (err error) {
 	j := &batchJob{Walk: w, key: key, dir: w.Rig.Path(key, "run"), image: w.Rig.Path(key, "image.oci")}
 	j.site, j.verb, j.operands = installedSite{j}, []string{"job", "run"}, []string{"--container", j.image}
@@ -48,10 +49,15 @@ func (j *batchJob) replaceUnseen(r running) error {
 	if err := cmp.Or(j.prints(r, "g1: <3>"), j.prints(r, "g2: <3>")); err != nil {
 		return err
 	}
+	then, again := "stop", "restart"
+	if j.repeats = j.Rand.IntN(2) == 0; j.repeats { // that is mostly done in place
+		then, again = "run", "rollback"
+	}
+	j.Saw("ways to replace the guests of jobs", again)
 	if err := cmp.Or(r.cmd.Process.Signal(syscall.SIGSTOP), j.KillAgent(j.Rig.Nodes[j.Rand.IntN(2)])); err != nil {
 		return err
 	}
-	for _, args := range [][]string{{"checkpoint", j.clusterName(), "--then", "stop"}, {"restart", j.clusterName()}} {
+	for _, args := range [][]string{{"checkpoint", j.clusterName(), "--then", then}, {again, j.clusterName()}} {
 		if err := j.awaitLong(func() error { return j.Rig.Command(j.Ctx, args...).Run() }); err != nil {
 			return fmt.Errorf("%s: %w", args[0], err)
 		}
@@ -81,12 +87,16 @@ func (j *batchJob) judgeCounts(guest string) error {
 		}
 	}
 	counts := count.FindAllString(text.String(), -1) // the first attempt has seen some
+	next, mayRepeat := 1, j.repeats
 	for i, got := range counts {
-		want := fmt.Sprintf("<%d>", i+1)
-		if i == len(counts)-1 {
-			want = fmt.Sprintf("<last %d>", i)
+		if n, err := strconv.Atoi(strings.Trim(got, "<>")); err == nil && n < next && mayRepeat {
+			next, mayRepeat = n, false
 		}
-		if got != want {
+		want := fmt.Sprintf("<%d>", next)
+		if i == len(counts)-1 {
+			want = fmt.Sprintf("<last %d>", next-1)
+		}
+		if next++; got != want {
 			return model.WrongData.Found("the job's output has %s of guest %s where %s belongs", got, guest, want)
 		}
 	}
