@@ -42,9 +42,15 @@ func (s Shelf) Put(attempt *api.Job, l Label, log string, limit int64) error {
 	return s.add(attempt, l, log, limit, os.Rename)
 }
 
-// Copy is Put for a log that the next incarnation goes on using.
+// Copy is Put for a log that the next incarnation goes on using. If there is no room for it, an empty log is marked.
 func (s Shelf) Copy(attempt *api.Job, l Label, log string, limit int64) error {
-	return s.add(attempt, l, log, limit, copyLog)
+	return s.add(attempt, l, log, limit, func(from, to string) error {
+		err := copyLog(from, to)
+		if ignoreAbsence(err) != nil {
+			err = errors.Join(err, os.WriteFile(to, nil, 0o600), os.Chmod(to, 0o600|mark))
+		}
+		return err
+	})
 }
 
 // copyLog copies what has not been trimmed, and the mark. The copy appears only when it is whole.
@@ -84,8 +90,10 @@ func (s Shelf) add(attempt *api.Job, l Label, log string, limit int64, transfer 
 	}
 	_ = Guard(log, limit) // it marks the log if the disk has filled up since the last look
 	path := filepath.Join(dir, l.prefix()+l.Guest)
-	if err := ignoreAbsence(transfer(log, path)); err != nil {
-		return err
+	if !isBegunAnew(log, path) {
+		if err := ignoreAbsence(transfer(log, path)); err != nil {
+			return err
+		}
 	}
 	size, err := dropReserve(path)
 	if err != nil || size == 0 { // guests that never ran must not displace those that did
@@ -93,6 +101,13 @@ func (s Shelf) add(attempt *api.Job, l Label, log string, limit int64, transfer 
 	}
 	before := lastBefore(dir, l)
 	return removeUnless(dir, func(name string) bool { return prefixOf(name) == l.prefix() || prefixOf(name) == before })
+}
+
+// isBegunAnew reports whether a log has been emptied since it was copied. The agent may have died after that.
+func isBegunAnew(log, copied string) bool {
+	now, err := os.Stat(log)
+	before, absent := os.Stat(copied)
+	return err == nil && absent == nil && now.Size() == 0 && (before.Size() > 0 || before.Mode()&mark != 0)
 }
 
 func prefixOf(name string) string { return name[:strings.LastIndexByte(name, '.')+1] }

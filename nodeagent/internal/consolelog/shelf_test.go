@@ -87,7 +87,7 @@ func TestShelf_CopiesALogWithItsOffsetsAndItsMark(t *testing.T) {
 	}
 	_, err = log.WriteAt([]byte("rest"), trimmed)
 	err = cmp.Or(err, consolelog.Mark(log), s.Copy(first, l, log.Name(), shelfLimit), log.Close(),
-		consolelog.Begin(log.Name(), shelfLimit))
+		consolelog.Begin(log.Name(), shelfLimit), s.Put(first, l, log.Name(), shelfLimit)) // as after a crash of the agent
 	kept, absent := s.Open(l)
 	if err := cmp.Or(err, absent); err != nil {
 		t.Fatal(err)
@@ -98,6 +98,20 @@ func TestShelf_CopiesALogWithItsOffsetsAndItsMark(t *testing.T) {
 	err = cmp.Or(err, unread, unknown, kept.Close())
 	if err != nil || at != trimmed || string(rest) != "rest" || !marked {
 		t.Errorf("the copy has %q at %d; is it marked? %t; %v", rest, at, marked, err)
+	}
+}
+
+func TestShelf_MarksALogThatItCannotCopy(t *testing.T) {
+	s, l := consolelog.ShelfIn(t.TempDir()), label("g1", 1)
+	if s.Copy(first, l, t.TempDir(), shelfLimit) == nil {
+		t.Error("a directory was copied")
+	}
+	kept, err := s.Open(l)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if marked, err := consolelog.Incomplete(kept); cmp.Or(err, kept.Close()) != nil || !marked {
+		t.Errorf("is it marked? %t; %v", marked, err)
 	}
 }
 
