@@ -6365,10 +6365,11 @@ type Cluster struct {
 	Tier             *TierStatus     `protobuf:"bytes,15,opt,name=tier,proto3" json:"tier,omitempty"`                                                  // absent unless the cluster has transient checkpoints, or a schedule for them
 	WaitsWith        string          `protobuf:"bytes,16,opt,name=waits_with,json=waitsWith,proto3" json:"waits_with,omitempty"`                       // ID of the checkpoint that has saved it from a node that left; empty: it has run since
 	IncarnationEpoch uint64          `protobuf:"varint,17,opt,name=incarnation_epoch,json=incarnationEpoch,proto3" json:"incarnation_epoch,omitempty"` // in which its present or last incarnation began; 0: it was never started
-	Incarnations     uint64          `protobuf:"varint,18,opt,name=incarnations,proto3" json:"incarnations,omitempty"`                                 // counts its starts and restarts, also those that have failed
-	OriginEpoch      uint64          `protobuf:"varint,19,opt,name=origin_epoch,json=originEpoch,proto3" json:"origin_epoch,omitempty"`                // of the checkpoint from which its present or last incarnation was restarted; 0: none
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The epoch in which the incarnation began that took the checkpoint from which that one was restarted. If that is no
+	// longer known, it is the epoch of the checkpoint. 0: the guests have booted.
+	SavedInEpoch  uint64 `protobuf:"varint,18,opt,name=saved_in_epoch,json=savedInEpoch,proto3" json:"saved_in_epoch,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Cluster) Reset() {
@@ -6520,16 +6521,9 @@ func (x *Cluster) GetIncarnationEpoch() uint64 {
 	return 0
 }
 
-func (x *Cluster) GetIncarnations() uint64 {
+func (x *Cluster) GetSavedInEpoch() uint64 {
 	if x != nil {
-		return x.Incarnations
-	}
-	return 0
-}
-
-func (x *Cluster) GetOriginEpoch() uint64 {
-	if x != nil {
-		return x.OriginEpoch
+		return x.SavedInEpoch
 	}
 	return 0
 }
@@ -14545,7 +14539,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\arestart\x18\f \x01(\v2\x19.fermata.v1.RestartReportH\x00R\arestart\x122\n" +
 	"\x06verify\x18\r \x01(\v2\x18.fermata.v1.VerifyReportH\x00R\x06verify\x12/\n" +
 	"\x05drain\x18\x0e \x01(\v2\x17.fermata.v1.DrainReportH\x00R\x05drainB\b\n" +
-	"\x06result\"\x98\x06\n" +
+	"\x06result\"\xf7\x05\n" +
 	"\aCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x18.fermata.v1.ClusterStateR\x05state\x12\x14\n" +
@@ -14565,9 +14559,8 @@ const file_fermata_proto_rawDesc = "" +
 	"\x04tier\x18\x0f \x01(\v2\x16.fermata.v1.TierStatusR\x04tier\x12\x1d\n" +
 	"\n" +
 	"waits_with\x18\x10 \x01(\tR\twaitsWith\x12+\n" +
-	"\x11incarnation_epoch\x18\x11 \x01(\x04R\x10incarnationEpoch\x12\"\n" +
-	"\fincarnations\x18\x12 \x01(\x04R\fincarnations\x12!\n" +
-	"\forigin_epoch\x18\x13 \x01(\x04R\voriginEpoch\"\xfa\x04\n" +
+	"\x11incarnation_epoch\x18\x11 \x01(\x04R\x10incarnationEpoch\x12$\n" +
+	"\x0esaved_in_epoch\x18\x12 \x01(\x04R\fsavedInEpoch\"\xfa\x04\n" +
 	"\vGuestStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12,\n" +

@@ -17,6 +17,7 @@ import (
 
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/retryable"
+	"fermata/coordinator/record"
 	"fermata/coordinator/status"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
@@ -121,6 +122,7 @@ func Run(ctx context.Context, cfg Config) (result Result, err error) {
 	}
 	watching, stop := context.WithCancel(ctx)
 	w := newWatcher(cfg, a.cluster)
+	w.firstEpoch = a.firstEpoch
 	var watcher sync.WaitGroup
 	watcher.Go(func() { w.run(watching) })
 	result, err = a.follow(ctx, w)
@@ -137,6 +139,7 @@ func Run(ctx context.Context, cfg Config) (result Result, err error) {
 type attempt struct {
 	Config
 	cluster     string
+	firstEpoch  uint64    // see watcher
 	begun       time.Time // when the guests began to run
 	interrupted bool      // before that
 	cramped     bool      // the latest try to bring them up has found the nodes too small
@@ -248,14 +251,15 @@ func (a *attempt) bringUp(ctx context.Context) error {
 	a.begun = time.Now()
 	took := a.begun.Sub(asked).Round(time.Millisecond)
 	if report := result.GetRestart(); report != nil {
-		a.cluster, _, _ = strings.Cut(report.GetCheckpointId(), "@")
+		a.cluster, a.firstEpoch, _ = record.ParseID(report.GetCheckpointId()) // the coordinator has made it
+		a.firstEpoch++
 		a.Notice("restarted %s in %s", report.GetCheckpointId(), took)
 		for _, warning := range slices.Concat(report.GetSkipped(), report.GetWarnings()) {
 			a.Notice("%s", warning)
 		}
 		return a.began(true)
 	}
-	a.cluster = result.GetCluster().GetName()
+	a.cluster, a.firstEpoch = result.GetCluster().GetName(), result.GetCluster().GetIncarnationEpoch()
 	a.Notice("started %s in %s", a.cluster, took)
 	booted := result.GetCluster().GetSchedule().GetLastUnixNs() == 0 // or else the answer of a restart was lost
 	if a.Requeued && booted {

@@ -238,6 +238,22 @@ func TestRun_CopiesTheBacklogOfGuestsThatWereReplaced(t *testing.T) {
 	log.wantAll(j, attempt.Result{Status: 3})
 }
 
+func TestRun_NotesTheBacklogOfReplacedGuestsIfItLeavesUnsaved(t *testing.T) {
+	t.Parallel()
+	log := newSlowLog("")
+	log.lines, log.unsavable, log.stalls = strings.SplitAfter(strings.Repeat("line\n", 100_000), "\n"), true, true
+	j := log.start(t)
+	must(t, j.checkpoint())
+	must(t, j.call(func(ctx context.Context, c api.OperatorClient) error {
+		_, err := remote.Request(c.Restart, &api.RestartRequest{Cluster: cluster, Rollback: true}).Await(ctx, nil)
+		return err
+	}))
+	close(log.leaving)
+	j.warnings <- attempt.Terminate
+	_, err := j.wait()
+	wantClass(t, err, fault.NoSpace, "before its output had taken all lines")
+}
+
 func TestRun_FailsIfTheStreamOfItsBacklogBreaks(t *testing.T) {
 	t.Parallel()
 	log := newSlowLog("")

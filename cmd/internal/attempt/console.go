@@ -40,6 +40,7 @@ type incarnation struct {
 	epoch    uint64
 	node     string
 	replaced bool // another one has followed it
+	behind   bool // then its console was still delivering when the copying ended
 }
 
 // reading says how far the console of one incarnation has been copied.
@@ -115,14 +116,14 @@ func (c *console) copyReplaced(ctx context.Context, conn Conn) {
 	defer cancel()
 	cut := c.flow.await(limited, time.Second, func() bool { return !c.isCopying() })
 	c.halt()
-	c.of.replaced = true
-	for more := true; more && !cut; { // also if its stream has ended, as a rollback in place cuts that short
+	c.of.replaced, c.of.behind = true, c.of.behind || cut
+	for more := !cut; more; { // also if its stream has ended, because a rollback in place cuts that short
 		from := c.offset
-		_, err := c.copyRest(limited, conn)
+		found, err := c.copyRest(limited, conn)
 		more = err != nil && c.offset > from
-		cut = more && limited.Err() != nil
+		c.of.behind = !found && (c.of.behind || more)
 	}
-	if cut && ctx.Err() == nil {
+	if c.of.behind && ctx.Err() == nil {
 		c.miss(errBacklog)
 	}
 }

@@ -13,11 +13,13 @@ import (
 
 const unread = "%s may lack output: the job could not read it when the guests were stopped"
 
+var errUnread = fault.New(fault.NoSpace, unread, "a console")
+
 // readRest copies what the consoles of the guests' last incarnation have by now. One that cannot be read to its end is
 // a gap, unless its guest has printed its status, or may be gone and delivers nothing. The watcher must have stopped.
 func (a *attempt) readRest(ctx context.Context, w *watcher) {
 	if a.fate == stopped && w.lacks(func(c *console) bool { return !c.drained }) {
-		a.suspect(w, fault.New(fault.NoSpace, unread, "a console"))
+		a.suspect(w, errUnread)
 	}
 	ctx, stop := a.untilLeaving(ctx)
 	defer stop()
@@ -58,13 +60,16 @@ func (a *attempt) catchUp(ctx context.Context, w *watcher) {
 		last = a.look(ctx)
 		return last != nil || a.fate != stopped || time.Since(since) > callBudget, nil
 	})
-	defer w.noteSkipped(last)
 	epoch := last.GetIncarnationEpoch() // an older coordinator says 0
 	isOld := func(c *console) bool { return !c.hasTold && epoch > c.of.epoch }
 	if w.lacks(isOld) {
+		if a.fate == stopped {
+			a.suspect(w, errUnread)
+		}
 		_ = a.call(ctx, func(conn Conn) error { // the consoles tell
 			w.forEach(last, func(c *console, _ *api.GuestStatus) {
 				if isOld(c) {
+					c.missSkipped(last)
 					c.turnTo(ctx, conn, epoch, "")
 				}
 			})
@@ -72,7 +77,9 @@ func (a *attempt) catchUp(ctx context.Context, w *watcher) {
 		})
 	}
 	if a.fate != abandoned && w.lacks(func(c *console) bool { return isOld(c) || c.of.replaced }) {
-		w.miss(fault.New(fault.NoSpace, unread, "a console"))
+		w.miss(errUnread)
+	} else if slices.ContainsFunc(w.inOrder(), func(c *console) bool { return c.of.behind }) {
+		w.miss(errBacklog)
 	}
 }
 

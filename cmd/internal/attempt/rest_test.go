@@ -22,7 +22,6 @@ type unfollowed struct {
 	blind  atomic.Bool // the watcher's looks hang, too
 	asked  atomic.Bool // for a console, or for a look that hangs
 	hangs  atomic.Bool // a look
-	looks  atomic.Int32
 	output strings.Builder
 }
 
@@ -48,7 +47,7 @@ func (c unfollowedConn) Console(
 func (c unfollowedConn) GetCluster(
 	ctx context.Context, req *api.GetClusterRequest, options ...grpc.CallOption,
 ) (*api.Cluster, error) {
-	if c.looks.Add(1); c.blind.Load() && !req.GetSkipNodes() {
+	if c.blind.Load() && !req.GetSkipNodes() {
 		c.asked.Store(true)
 		c.hangs.Store(true)
 		<-ctx.Done()
@@ -91,23 +90,24 @@ func (j *job) rollBack(node string) {
 
 func TestRun_FailsIfItsGuestsGoOnFromAnIncarnationThatItHasNotSeen(t *testing.T) {
 	t.Parallel()
-	for name, saved := range map[string]bool{"that was saved": true, "whose work is repeated": false} {
+	for name, c := range map[string]struct{ blind, saved bool }{
+		"that was saved": {false, true}, "whose work is repeated": {false, false}, "that was its first": {true, false},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			u := new(unfollowed)
+			u.blind.Store(c.blind)
 			j := u.start(t)
-			must(t, j.checkpoint())
-			looks := u.looks.Load()
-			j.site.await("the job learns of the checkpoint", func() bool { return u.looks.Load() > looks+1 })
 			u.blind.Store(true)
 			j.site.await("the job's look hangs", u.hangs.Load)
-			if j.rollBack("n2"); saved {
+			must(t, j.checkpoint())
+			if j.rollBack("n2"); c.saved {
 				must(t, j.checkpoint())
 			}
 			j.rollBack("n1")
 			j.warnings <- attempt.Terminate
-			if _, err := j.wait(); saved {
-				wantClass(t, err, fault.NoSpace, "restarted several times")
+			if _, err := j.wait(); c.saved || c.blind {
+				wantClass(t, err, fault.NoSpace, "could not look at it")
 			} else {
 				must(t, err)
 			}

@@ -24,16 +24,16 @@ type ending struct {
 // watcher looks at a cluster, and copies the consoles of its guests.
 type watcher struct {
 	Config
-	cluster string
+	cluster    string
+	firstEpoch uint64 // after the checkpoint that this attempt continues, and not after its start; 0: unknown
 
 	seen  chan *api.Cluster // gets the cluster after each look, unless the previous one is still there
 	ended chan ending       // gets the first ending
 
 	finished atomic.Bool // the guests have ended their work
 
-	resets    map[string]uint64   // by guest, at the previous look; only run uses it
-	consoles  map[string]*console // by guest; it belongs to run until that returns
-	sightings sightings           // likewise
+	resets   map[string]uint64   // by guest, at the previous look; only run uses it
+	consoles map[string]*console // by guest; it belongs to run until that returns
 
 	writing sync.Mutex // serialises writes to Console
 	backlog backlog
@@ -154,12 +154,11 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, answered func()) error
 		}
 		var needed atomic.Int32
 		w.forEach(c, func(console *console, g *api.GuestStatus) {
-			if console.keepCopying(ctx, conn, g, &copying) {
+			if console.missSkipped(c); console.keepCopying(ctx, conn, g, &copying) {
 				needed.Add(1)
 			}
 		})
 		w.backlog.needed.Store(needed.Load())
-		w.noteSkipped(c)
 		for _, g := range c.GetGuests() {
 			w.noteResets(g)
 		}
