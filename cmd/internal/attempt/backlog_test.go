@@ -13,7 +13,6 @@ import (
 	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/attempt"
-	"fermata/cmd/internal/remote"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait"
@@ -32,7 +31,9 @@ type slowLog struct {
 	pace      time.Duration
 	breaks    error // ends each stream; nil: io.EOF
 
-	gone    atomic.Bool // the log cannot be opened any more
+	gone    atomic.Bool   // the log cannot be opened any more
+	unheard atomic.Bool   // the coordinator answers no further look
+	epoch   atomic.Uint64 // of the second guest, by the latest look
 	arrived chan struct{}
 	output  strings.Builder
 }
@@ -80,6 +81,19 @@ func (c slowConn) TakeCheckpoint(
 	c.log.gone.Store(req.ThenStop)
 	events, err := c.Conn.TakeCheckpoint(ctx, req, options...)
 	return alteredEvents{events, c.log.answers}, err
+}
+
+func (c slowConn) GetCluster(
+	ctx context.Context, req *api.GetClusterRequest, options ...grpc.CallOption,
+) (*api.Cluster, error) {
+	if c.log.unheard.Load() {
+		return nil, fault.New(fault.Unavailable, "no coordinator")
+	}
+	seen, err := c.Conn.GetCluster(ctx, req, options...)
+	if all := seen.GetGuests(); len(all) > 1 && all[1].GetEpoch() != 0 {
+		c.log.epoch.Store(all[1].GetEpoch())
+	}
+	return seen, err
 }
 
 type alteredEvents struct {
@@ -230,24 +244,22 @@ func TestRun_CopiesTheBacklogOfGuestsThatWereReplaced(t *testing.T) {
 	j := log.start(t)
 	must(t, j.checkpoint())
 	log.gone.Store(true)
-	must(t, j.call(func(ctx context.Context, c api.OperatorClient) error {
-		_, err := remote.Request(c.Restart, &api.RestartRequest{Cluster: cluster, Rollback: true}).Await(ctx, nil)
-		return err
-	}))
+	j.rollBack("n1")
 	close(log.leaving)
 	log.wantAll(j, attempt.Result{Status: 3})
 }
 
-func TestRun_NotesTheBacklogOfReplacedGuestsIfItLeavesUnsaved(t *testing.T) {
+func TestRun_NotesTheBacklogOfReplacedGuestsIfItLeavesWithoutACoordinator(t *testing.T) {
 	t.Parallel()
 	log := newSlowLog("")
 	log.lines, log.unsavable, log.stalls = strings.SplitAfter(strings.Repeat("line\n", 100_000), "\n"), true, true
 	j := log.start(t)
+	first := log.epoch.Load()
 	must(t, j.checkpoint())
-	must(t, j.call(func(ctx context.Context, c api.OperatorClient) error {
-		_, err := remote.Request(c.Restart, &api.RestartRequest{Cluster: cluster, Rollback: true}).Await(ctx, nil)
-		return err
-	}))
+	log.gone.Store(true)
+	j.rollBack("n1")
+	j.site.await("the job sees the new guests", func() bool { return log.epoch.Load() > first })
+	log.unheard.Store(true)
 	close(log.leaving)
 	j.warnings <- attempt.Terminate
 	_, err := j.wait()
