@@ -149,8 +149,9 @@ type attempt struct {
 	first *api.Cluster  // as it was seen first
 	saved bool          // the cluster has a checkpoint of this attempt
 
-	leaving bool // by the latest look, the guests are being taken off their nodes, or have been
-	fate    fate // of the guests, when the job leaves
+	leaving   bool   // by the latest look, the guests are being taken off their nodes, or have been
+	fate      fate   // of the guests, when the job leaves
+	stoppedIn uint64 // epoch in which the incarnation began that is stopped; 0: unknown, or none is
 
 	terminated time.Time // when the job was told to terminate, or learnt of its eviction
 	overdue    bool      // it has used up its time for the consoles; see untilLeaving
@@ -383,7 +384,9 @@ func (a *attempt) askEnd(ctx context.Context) {
 
 func (a *attempt) note(c *api.Cluster) {
 	a.first, a.waitsWith = cmp.Or(a.first, c), cmp.Or(c.GetWaitsWith(), a.waitsWith)
-	a.leaving = isLeaving(c)
+	if a.leaving, a.stoppedIn = isLeaving(c), 0; a.leaving {
+		a.stoppedIn = c.GetIncarnationEpoch()
+	}
 	a.cost = time.Duration(c.GetSchedule().GetBoundMs()) * time.Millisecond
 	a.saved = a.saved || c.GetSchedule().GetLastUnixNs() != a.first.GetSchedule().GetLastUnixNs()
 	s := c.GetSchedule()
@@ -497,7 +500,7 @@ func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 		a.look(context.WithoutCancel(ctx))
 	}
 	if ended || a.leaving {
-		a.fate = stopped
+		a.fate, a.stoppedIn = stopped, cmp.Or(result.GetCheckpoint().GetSince(), a.stoppedIn)
 	}
 }
 

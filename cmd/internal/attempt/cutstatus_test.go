@@ -53,7 +53,7 @@ func begunJob(t *testing.T, text string, changes ...func(*attempt.Config)) *job 
 
 func TestRun_FailsIfTheEndOfTheLineWithTheStatusIsCutOff(t *testing.T) {
 	t.Parallel()
-	j := begunJob(t, "fermata-exit 7", (&coordinatorOutage{answer: fault.Unknown}).install)
+	j := begunJob(t, "fermata-exit 7", new(vanishing).install)
 	j.warnings <- attempt.Terminate
 	_, err := j.wait()
 	wantClass(t, err, fault.NoSpace, "has cut the line with the status")

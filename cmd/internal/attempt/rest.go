@@ -54,14 +54,13 @@ func (a *attempt) catchUp(ctx context.Context, w *watcher) {
 	if !w.lacks(func(c *console) bool { return !c.complete || a.fate == stopped }) {
 		return
 	}
-	var last *api.Cluster
-	since := time.Now()
-	_ = wait.Until(ctx, a.Poll, func() (bool, error) {
-		last = a.look(ctx)
-		return last != nil || a.fate != stopped || time.Since(since) > callBudget, nil
-	})
-	epoch := last.GetIncarnationEpoch() // an older coordinator says 0
+	epoch := a.stoppedIn
 	isOld := func(c *console) bool { return !c.hasTold && epoch > c.of.epoch }
+	var last *api.Cluster
+	if epoch == 0 || w.lacks(isOld) {
+		last = a.lastLook(ctx)
+		epoch = max(epoch, last.GetIncarnationEpoch()) // an older coordinator says 0
+	}
 	if w.lacks(isOld) {
 		if a.fate == stopped {
 			a.suspect(w, errUnread)
@@ -76,11 +75,22 @@ func (a *attempt) catchUp(ctx context.Context, w *watcher) {
 			return nil
 		})
 	}
-	if a.fate != abandoned && w.lacks(func(c *console) bool { return isOld(c) || c.of.replaced }) {
+	unknown := a.fate == stopped && epoch == 0 && last == nil
+	if a.fate != abandoned && w.lacks(func(c *console) bool { return unknown || isOld(c) || c.of.replaced }) {
 		w.miss(errUnread)
 	} else if slices.ContainsFunc(w.inOrder(), func(c *console) bool { return c.of.behind }) {
 		w.miss(errBacklog)
 	}
+}
+
+// lastLook is look, but tries again if the guests were stopped.
+func (a *attempt) lastLook(ctx context.Context) (last *api.Cluster) {
+	since := time.Now()
+	_ = wait.Until(ctx, a.Poll, func() (bool, error) { // last tells
+		last = a.look(ctx)
+		return last != nil || a.fate != stopped || time.Since(since) > callBudget, nil
+	})
+	return last
 }
 
 // glanceAt copies consoles that may be gone, for a second. It returns those that have more, and have told no status.
