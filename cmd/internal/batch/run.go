@@ -326,7 +326,7 @@ func (r *runner) leave() error {
 		return app.Status(exitPaused)
 	}
 	if r.key != "" {
-		r.env.Notice("a job with the key %s continues from the newest checkpoint", r.key)
+		r.env.Notice("a job with the key %s continues from the newest checkpoint, if there is one", r.key)
 	}
 	if r.script.Command != nil && !r.script.Abandon {
 		r.env.Notice("to get its results so far instead, give that job --deliver")
