@@ -4684,8 +4684,8 @@ type ConsoleRequest struct {
 	Offset  uint64                 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"` // bytes to skip from the beginning
 	Follow  bool                   `protobuf:"varint,4,opt,name=follow,proto3" json:"follow,omitempty"` // keep streaming new output
 	Tail    uint32                 `protobuf:"varint,5,opt,name=tail,proto3" json:"tail,omitempty"`     // begin at most so many bytes before the end; 0: no limit. Older agents ignore it
-	// Read the incarnation that began in this epoch; 0: the present one. For a batch job, a node keeps the last two that
-	// have ended, until the attempt ends. Older agents ignore it, and keep none.
+	// Read the incarnation that began in this epoch; 0: the present one. For a batch job, a node keeps those that have
+	// ended until the attempt ends, and trims all but the last two. Older agents ignore it, and keep none.
 	Epoch         uint64 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	ReplacedOn    string `protobuf:"bytes,7,opt,name=replaced_on,json=replacedOn,proto3" json:"replaced_on,omitempty"` // the node of that incarnation, if another one has followed it
 	unknownFields protoimpl.UnknownFields

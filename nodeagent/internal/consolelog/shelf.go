@@ -18,8 +18,12 @@ import (
 )
 
 // Shelf is a directory that keeps the logs of a batch job's guests after they have been destroyed. They are the job's
-// output, and no checkpoint has them. Each attempt has room for the output of its last two incarnations.
+// output, and no checkpoint has them. The logs of all but an attempt's last two incarnations are trimmed. They stay,
+// so that a job can tell whether it has missed something.
 type Shelf string
+
+// olderLimit is the space for each of those older logs.
+const olderLimit = 1 << 20
 
 // ShelfIn returns the shelf of the node with that state directory.
 func ShelfIn(stateDir string) Shelf { return Shelf(filepath.Join(stateDir, "consoles")) }
@@ -99,8 +103,19 @@ func (s Shelf) add(attempt *api.Job, l Label, log string, limit int64, transfer 
 	if err != nil || size == 0 { // guests that never ran must not displace those that did
 		return err
 	}
-	before := lastBefore(dir, l)
-	return removeUnless(dir, func(name string) bool { return prefixOf(name) == l.prefix() || prefixOf(name) == before })
+	return trimOlder(dir, l)
+}
+
+// trimOlder trims the logs of all incarnations but that of l and the last before it.
+func trimOlder(dir string, l Label) error {
+	entries, err := os.ReadDir(dir)
+	before := lastBefore(entries, l)
+	for _, e := range entries {
+		if prefix := prefixOf(e.Name()); prefix != l.prefix() && prefix != before {
+			err = errors.Join(err, ignoreAbsence(Trim(filepath.Join(dir, e.Name()), olderLimit)))
+		}
+	}
+	return err
 }
 
 // isBegunAnew reports whether a log has been emptied since it was copied. The agent may have died after that.
@@ -113,8 +128,7 @@ func isBegunAnew(log, copied string) bool {
 func prefixOf(name string) string { return name[:strings.LastIndexByte(name, '.')+1] }
 
 // lastBefore returns the prefix of the last incarnation before l that has printed something, or "".
-func lastBefore(dir string, l Label) (prefix string) {
-	entries, _ := os.ReadDir(dir) // removeUnless reports that
+func lastBefore(entries []fs.DirEntry, l Label) (prefix string) {
 	var last uint64
 	for _, e := range entries {
 		number, _, _ := strings.Cut(strings.TrimPrefix(e.Name(), l.Cluster+"."), ".")
@@ -160,17 +174,11 @@ func (s Shelf) Open(l Label) (*os.File, error) {
 
 // Clear removes the logs of all attempts but these.
 func (s Shelf) Clear(running []*api.Job) error {
-	return removeUnless(string(s), func(name string) bool {
-		return slices.ContainsFunc(running, func(attempt *api.Job) bool { return compartment(attempt) == name })
-	})
-}
-
-func removeUnless(dir string, stays func(name string) bool) error {
-	entries, err := os.ReadDir(dir)
+	entries, err := os.ReadDir(string(s))
 	err = ignoreAbsence(err)
 	for _, e := range entries {
-		if !stays(e.Name()) {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+		if !slices.ContainsFunc(running, func(attempt *api.Job) bool { return compartment(attempt) == e.Name() }) {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(string(s), e.Name())))
 		}
 	}
 	return err

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -60,7 +61,7 @@ func label(guest string, epoch uint64) consolelog.Label {
 	return consolelog.Label{Cluster: "c", Guest: guest, Epoch: epoch}
 }
 
-func TestShelf_KeepsTheLastTwoIncarnationsThatHaveRun(t *testing.T) {
+func TestShelf_KeepsLogsUntilTheAttemptEnds(t *testing.T) {
 	s, other := shelfRig{t, consolelog.ShelfIn(t.TempDir())}, consolelog.Label{Cluster: "d", Guest: "g1", Epoch: 1}
 	s.put(second, other, "other")
 	s.put(first, label("g1", 1), "a")
@@ -69,13 +70,30 @@ func TestShelf_KeepsTheLastTwoIncarnationsThatHaveRun(t *testing.T) {
 	s.put(first, label("g2", 2), noLog)
 	s.want(map[consolelog.Label]string{label("g1", 1): "a", label("g2", 1): "b", label("g1", 2): "", label("g2", 2): ""})
 	s.put(first, label("g1", 12), "c")
-	s.want(map[consolelog.Label]string{label("g1", 12): "c", label("g2", 1): "b", label("g2", 2): noLog})
 	s.put(first, label("g1", 13), "d")
-	s.want(map[consolelog.Label]string{label("g1", 13): "d", label("g1", 12): "c", label("g2", 1): noLog})
+	s.want(map[consolelog.Label]string{label("g1", 13): "d", label("g1", 12): "c", label("g2", 1): "b"})
 	if err := s.Clear([]*api.Job{second, {Id: first.GetId(), Attempt: 2}}); err != nil {
 		t.Fatal(err)
 	}
 	s.want(map[consolelog.Label]string{label("g1", 12): noLog, other: "other"})
+}
+
+func TestShelf_TrimsAllButTheLastTwoIncarnationsThatHaveRun(t *testing.T) {
+	s, long := shelfRig{t, consolelog.ShelfIn(t.TempDir())}, strings.Repeat("line\n", 1<<20)
+	for epoch, text := range []string{long, long, "", noLog, long} {
+		s.put(first, label("g1", uint64(epoch+1)), text)
+	}
+	for epoch, want := range map[uint64]bool{1: true, 2: false, 5: false} {
+		kept, err := s.Open(label("g1", epoch))
+		if err != nil {
+			t.Fatal(err)
+		}
+		at, err := kept.Seek(0, unix.SEEK_DATA)
+		rest, unread := io.ReadAll(kept)
+		if err := cmp.Or(err, unread, kept.Close()); err != nil || at > 0 != want || string(rest) != long[at:] {
+			t.Errorf("the log of epoch %d has %d bytes from offset %d on; %v", epoch, len(rest), at, err)
+		}
+	}
 }
 
 func TestShelf_CopiesALogWithItsOffsetsAndItsMark(t *testing.T) {
