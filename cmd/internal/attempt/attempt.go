@@ -151,7 +151,8 @@ type attempt struct {
 
 	leaving   bool   // by the latest look, the guests are being taken off their nodes, or have been
 	fate      fate   // of the guests, when the job leaves
-	stoppedIn uint64 // epoch in which the incarnation began that is stopped; 0: unknown, or none is
+	savedIn   uint64 // epoch in which the incarnation began that the job's latest checkpoint has saved; 0: unknown
+	stoppedIn uint64 // likewise for the one that is stopped
 
 	terminated time.Time // when the job was told to terminate, or learnt of its eviction
 	overdue    bool      // it has used up its time for the consoles; see untilLeaving
@@ -487,7 +488,7 @@ func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 		}
 		return
 	}
-	a.saved = true
+	a.saved, a.savedIn = true, result.GetCheckpoint().GetSince()
 	a.Notice("took %s in %s", result.GetCheckpoint().GetId(), time.Since(asked).Round(time.Millisecond))
 	for _, warning := range result.GetCheckpoint().GetWarnings() {
 		a.Notice("warning: %s", warning)
@@ -496,11 +497,13 @@ func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 		a.Notice("it was not final, so the next attempt may repeat some work: %s", why)
 	}
 	ended := result.GetCheckpoint().GetStopped()
-	if req.ThenStop && !ended { // the next leader completes a stop that its predecessor has begun
+	if ended {
+		a.stoppedIn = a.savedIn
+	} else if req.ThenStop { // the next leader completes a stop that its predecessor has begun
 		a.look(context.WithoutCancel(ctx))
 	}
 	if ended || a.leaving {
-		a.fate, a.stoppedIn = stopped, cmp.Or(result.GetCheckpoint().GetSince(), a.stoppedIn)
+		a.fate = stopped
 	}
 }
 

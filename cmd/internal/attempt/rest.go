@@ -54,10 +54,10 @@ func (a *attempt) catchUp(ctx context.Context, w *watcher) {
 	if !w.lacks(func(c *console) bool { return !c.complete || a.fate == stopped }) {
 		return
 	}
-	epoch := a.stoppedIn
+	epoch := max(a.savedIn, a.stoppedIn)
 	isOld := func(c *console) bool { return !c.hasTold && epoch > c.of.epoch }
 	var last *api.Cluster
-	if epoch == 0 || w.lacks(isOld) {
+	if a.stoppedIn == 0 || w.lacks(isOld) {
 		last = a.lastLook(ctx)
 		epoch = max(epoch, last.GetIncarnationEpoch()) // an older coordinator says 0
 	}
@@ -75,7 +75,7 @@ func (a *attempt) catchUp(ctx context.Context, w *watcher) {
 			return nil
 		})
 	}
-	unknown := a.fate == stopped && epoch == 0 && last == nil
+	unknown := a.fate == stopped && a.stoppedIn == 0 && !a.leaving && last == nil
 	if a.fate != abandoned && w.lacks(func(c *console) bool { return unknown || isOld(c) || c.of.replaced }) {
 		w.miss(errUnread)
 	} else if slices.ContainsFunc(w.inOrder(), func(c *console) bool { return c.of.behind }) {

@@ -15,6 +15,7 @@ import (
 // vanishing is a coordinator that answers no look once it has been asked for the last checkpoint.
 type vanishing struct {
 	answers     func(*api.Event) error // if set, it alters the result of that checkpoint
+	returns     bool                   // at once
 	gone, hangs atomic.Bool
 }
 
@@ -30,7 +31,7 @@ type vanishingConn struct {
 func (v vanishingConn) TakeCheckpoint(
 	ctx context.Context, req *api.CheckpointRequest, options ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[api.Event], error) {
-	v.gone.Store(true)
+	v.gone.Store(!v.returns)
 	events, err := v.Conn.TakeCheckpoint(ctx, req, options...)
 	return alteredEvents{events, v.answers}, err
 }
@@ -53,6 +54,10 @@ func TestRun_TellsWhichGuestsWereStoppedIfTheCoordinatorStaysAway(t *testing.T) 
 		answers  func(*api.Event) error
 	}{
 		"those that it knows": {false, nil}, "others": {true, nil}, "others, and the answer is lost": {true, lost},
+		"others that may run on": {true, func(e *api.Event) error {
+			e.GetCheckpoint().Stopped = false
+			return nil
+		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -73,5 +78,60 @@ func TestRun_TellsWhichGuestsWereStoppedIfTheCoordinatorStaysAway(t *testing.T) 
 			_, err := j.wait()
 			wantClass(t, err, fault.NoSpace, "may lack output")
 		})
+	}
+}
+
+func TestRun_BelievesALookMoreThanTheAnswerToARepeatedRequest(t *testing.T) {
+	t.Parallel()
+	u, since := new(unfollowed), new(atomic.Uint64)
+	j := u.start(t, through(func(conn attempt.Conn) attempt.Conn {
+		return vanishingConn{conn, &vanishing{returns: true, answers: func(e *api.Event) error {
+			e.GetCheckpoint().Since, e.GetCheckpoint().Stopped = since.Load(), false
+			return nil
+		}}}
+	}))
+	must(t, j.call(func(ctx context.Context, c api.OperatorClient) error {
+		now, err := c.GetCluster(ctx, &api.GetClusterRequest{Name: cluster})
+		since.Store(now.GetIncarnationEpoch())
+		return err
+	}))
+	u.blind.Store(true)
+	j.site.await("the job's look hangs", u.hangs.Load)
+	must(t, j.checkpoint())
+	j.rollBack("n2")
+	if j.preempt(); u.output.String() != "guest g1 on n1\nguest g1 on n2\n" {
+		t.Errorf("the output is %q", &u.output)
+	}
+}
+
+// olderConn is a coordinator that names no incarnations. It goes away once it has shown a cluster that waits.
+type olderConn struct {
+	attempt.Conn
+	gone *atomic.Bool
+}
+
+func (o olderConn) GetCluster(
+	ctx context.Context, req *api.GetClusterRequest, options ...grpc.CallOption,
+) (*api.Cluster, error) {
+	if o.gone.Load() && req.GetSkipNodes() {
+		return nil, fault.New(fault.Unavailable, "no coordinator leads")
+	}
+	c, err := o.Conn.GetCluster(ctx, req, options...)
+	if err == nil {
+		c.IncarnationEpoch, c.SavedInEpoch = 0, 0
+		o.gone.CompareAndSwap(false, req.GetSkipNodes() && c.GetWaitsWith() != "")
+	}
+	return c, err
+}
+
+func TestEvicted_NeedsNoFurtherLookOfAnOlderCoordinator(t *testing.T) {
+	t.Parallel()
+	s, gone, seen := newSite(t), new(atomic.Bool), new(outage)
+	older := through(func(conn attempt.Conn) attempt.Conn { return olderConn{conn, gone} })
+	j := s.admit(uid, "1", s.nodes[0]).script(alone, older, func(c *attempt.Config) { c.Console = seen }).running()
+	s.await("the job copies the console", seen.copied.Load)
+	s.leave(j.nodes[0])
+	if result, err := j.wait(); err != nil || !result.Evicted {
+		t.Errorf("the attempt has ended with %+v and %v", result, err)
 	}
 }
