@@ -70,6 +70,9 @@ type Config struct {
 	// Doubted, if set, is told of a gap that the job is trying to fill, because it may be killed meanwhile. If it has
 	// succeeded, a call with nil follows.
 	Doubted func(gap error)
+	// Lagging, if set, is like Doubted for the time in which Console is too slow. Any goroutine may call it, but one at a
+	// time. If no call with nil has followed, lines may be lost that are older than a checkpoint.
+	Lagging func(gap error)
 
 	Console    io.Writer                        // gets whole lines
 	RawConsole bool                             // keep the escape sequences in them

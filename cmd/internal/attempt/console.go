@@ -46,6 +46,7 @@ type incarnation struct {
 // reading says how far the console of one incarnation has been copied.
 type reading struct {
 	offset   uint64
+	pace     pace
 	line     []byte // incomplete
 	exits    exitFinder
 	drained  bool // the guest has ended, and its node has sent all its output
@@ -60,7 +61,11 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 	if g.GetEpoch() == 0 { // the guest's node has not answered
 		return true
 	}
-	if c.turnTo(ctx, conn, g.GetEpoch(), g.GetNode()); ctx.Err() != nil || c.isCopying() {
+	if c.turnTo(ctx, conn, g.GetEpoch(), g.GetNode()); ctx.Err() != nil {
+		return true
+	}
+	if c.isCopying() {
+		c.lags.age(c)
 		return true
 	}
 	if c.complete {
@@ -89,6 +94,7 @@ func (c *console) noteEnd(g *api.GuestStatus, found bool) {
 	if g.GetState() == api.GuestState_GUEST_STATE_DEAD && (found || isOff(g)) {
 		c.missStatus(exitHead)
 		c.flush()
+		c.lags.forget(c)
 		c.drained, c.complete = true, true
 	}
 }
@@ -110,7 +116,7 @@ func (c *console) turnTo(ctx context.Context, conn Conn, epoch uint64, node stri
 }
 
 // copyReplaced copies the rest for a guest that has been replaced, as by a drain, because the next incarnation does
-// not print it. If its node has been lost, the job goes on without.
+// not print it. If its node has been lost, the job goes on without, unless it is known to lag.
 func (c *console) copyReplaced(ctx context.Context, conn Conn) {
 	limited, cancel := context.WithTimeout(ctx, max(c.Patience, callBudget))
 	defer cancel()
@@ -123,9 +129,13 @@ func (c *console) copyReplaced(ctx context.Context, conn Conn) {
 		more = err != nil && c.offset > from
 		c.of.behind = !found && (c.of.behind || more)
 	}
-	if c.of.behind && ctx.Err() == nil {
+	if ctx.Err() != nil {
+		return
+	}
+	if c.of.behind || !c.drained && c.lags.has(c) {
 		c.miss(errBacklog)
 	}
+	c.lags.forget(c)
 }
 
 func (c *console) isCopying() bool {
@@ -191,11 +201,21 @@ func (c *console) copy(ctx context.Context, conn Conn, follow bool) (err error) 
 			return errBacklog
 		}
 		if len(data) > 0 {
-			c.backlog.write(func() { c.flow.write(func() { c.add(data) }) })
+			c.pass(data)
 		}
 		return nil
 	})
+	if err == nil && !follow {
+		c.lags.forget(c)
+	}
 	return err
+}
+
+// pass passes on a piece of the console, and shows those who wait for it how that goes.
+func (c *console) pass(data []byte) {
+	c.backlog.write(func() {
+		c.flow.write(func() { c.pace.write(func() { c.add(data) }, func() { c.lags.note(c) }) })
+	})
 }
 
 func (c *console) add(data []byte) {

@@ -28,6 +28,7 @@ func (a *attempt) readRest(ctx context.Context, w *watcher) {
 	for _, c := range w.inOrder() {
 		switch {
 		case c.complete || c.drained && a.fate == stopped:
+			w.lags.forget(c)
 		case c.hasTold || a.fate == abandoned:
 			optional = append(optional, c)
 		default:
