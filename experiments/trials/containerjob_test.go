@@ -1,6 +1,7 @@
 package trials
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -23,13 +24,14 @@ import (
 // containerJobs runs jobs of an ordinary user on n1, in the directory home.
 type containerJobs struct {
 	*rig
-	home string
-	last *int // ID of a job
+	home   string
+	last   *int     // ID of a job
+	stdout *os.File // of a job; nil: with its other output
 }
 
 func newContainerJobs(t *testing.T) containerJobs {
 	r := newContainerRig(t, 1)
-	j := containerJobs{r, filepath.Join(r.Dir, "home"), new(int)}
+	j := containerJobs{rig: r, home: filepath.Join(r.Dir, "home"), last: new(int)}
 	r.check(run(r.Context(), "sh", "-ec", `cd "$0"; chmod 755 . nodes nodes/n1; install "$1" fermata
 install "${1%/*}/fermata-init" .; install -d -m 700 -o "$3" home
 cp "$2/vmlinuz" .; mkdir modules; cp -al "$2"/modules/* modules 2>/dev/null || cp -a "$2"/modules/* modules`,
@@ -56,7 +58,7 @@ func (j containerJobs) begin(args ...string) (job *exec.Cmd, output func() strin
 	}
 	file, err := os.Create(filepath.Join(j.Dir, "job.out"))
 	j.check(err)
-	job.Stdout, job.Stderr = file, file
+	job.Stdout, job.Stderr = cmp.Or(j.stdout, file), file
 	j.check(job.Start())
 	finish := sync.OnceFunc(func() {
 		_ = job.Wait() // the status says it
@@ -169,4 +171,32 @@ func TestLong_Container_JobRunsTheImagesProgram(t *testing.T) {
 	j.check(os.Chmod(image, 0o644))
 	_, _, end := j.begin("--memory", "128MiB", "--container", image, "--", "sort")
 	end(143, "^own sort of sif$", `fermata-init: "conda": .*not found`)
+}
+
+// It takes about 1 minute.
+func TestLong_Container_JobLosesNoLinesUnnoticed(t *testing.T) {
+	j := newContainerJobs(t)
+	image := filepath.Join(j.Dir, "image")
+	prints := v1.Config{Entrypoint: []string{"/sh", "-c", "while echo line; do :; done"}}
+	j.check(containers.Write(j.Context(), image, prints, j.tree(map[string]string{"sh": "busybox"})))
+	args := []string{"--key", "k", "--memory", "128MiB", "--container", image}
+	job, output, end := j.begin(args...)
+	j.until("the job prints", func() bool { return strings.Contains(output(), "line\nline\n") })
+	j.check(job.Process.Signal(syscall.SIGHUP))
+	end(paused, "took ")
+
+	unread, pipe, err := os.Pipe()
+	j.check(err)
+	j.stdout = pipe
+	job, _, end = j.begin(args...)
+	j.until("the job notes that it is behind", func() bool {
+		_, err := os.Stat(filepath.Join(j.home, ".fermata-k", "lag.json"))
+		return err == nil
+	})
+	j.check(errors.Join(job.Process.Kill(), pipe.Close()))
+	end(-1)
+	j.check(unread.Close())
+
+	j.stdout = nil
+	j.pauseAt("line\nline\n", args, "cannot end with status 0.*its output was behind the consoles")
 }

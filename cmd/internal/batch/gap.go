@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 
@@ -12,6 +13,9 @@ import (
 // gapNote says why the consoles of an attempt may lack output. Its checkpoints may be newer than the missing lines, so
 // no attempt that continues them ends with status 0.
 const gapNote = "gap.json"
+
+// lagNote counts as a gapNote. It exists while the job's output is behind the consoles, which is taken back on its own.
+const lagNote = "lag.json"
 
 // gaps is what an attempt knows of missing output.
 type gaps struct {
@@ -27,13 +31,18 @@ func (r *runner) noteGap(gap error) {
 }
 
 // noteDoubt writes the note for a gap that may still be filled, or takes it back if gap is nil.
-func (r *runner) noteDoubt(gap error) {
+func (r *runner) noteDoubt(gap error) { r.noteForNow(gapNote, gap) }
+
+// noteLag is noteDoubt for the lagNote.
+func (r *runner) noteLag(gap error) { r.noteForNow(lagNote, gap) }
+
+func (r *runner) noteForNow(name string, gap error) {
 	switch {
 	case r.gaps.earlier != "": // that note stays
 	case gap == nil:
-		r.forgetNote(gapNote)
+		r.forgetNote(name)
 	default:
-		_ = jobstate.Save(r.notes, gapNote, gap.Error()) // noteGap follows if it is one
+		_ = jobstate.Save(r.notes, name, gap.Error()) // unless the job is killed, noteGap follows if it is one
 	}
 }
 
@@ -51,7 +60,8 @@ func (r *runner) noteGapAgain() {
 func (r *runner) recallGap(restarted bool) {
 	if !restarted {
 		r.forgetNote(gapNote)
-	} else if r.gaps.earlier = r.readGap(); r.gaps.earlier != "" {
+		r.forgetNote(lagNote)
+	} else if r.gaps.earlier = cmp.Or(r.readGap(gapNote), r.readGap(lagNote)); r.gaps.earlier != "" {
 		r.env.Notice("the work goes on, but cannot end with status 0, because in an earlier attempt %s", r.gaps.earlier)
 		r.env.Notice("if a line with fermata-exit was lost, this job waits for it in vain; %s", anew)
 	}
@@ -66,12 +76,12 @@ func (r *runner) statusAfterGap() int {
 	return fault.NoSpace.ExitCode()
 }
 
-// readGap returns the note, or "" if there is none.
-func (r *runner) readGap() string {
+// readGap returns a note, or "" if there is none.
+func (r *runner) readGap(name string) string {
 	if r.script.Command != nil {
 		return ""
 	}
-	gap, err := jobstate.Load[string](r.notes, gapNote)
+	gap, err := jobstate.Load[string](r.notes, name)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) { // then none could be written either
 		return ""
 	} else if err != nil {

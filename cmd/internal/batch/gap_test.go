@@ -69,3 +69,33 @@ func TestGap_IsNotSuspectedInWorkThatHasBooted(t *testing.T) {
 		t.Errorf("the job has ended with %v", err)
 	}
 }
+
+func TestGap_OfALagCountsUnlessTheOutputHasCaughtUp(t *testing.T) {
+	lag := errors.New("the output is behind")
+	for name, c := range map[string]struct {
+		first     func(*runner)
+		restarted bool
+		want      int
+	}{
+		"killed":                 {func(r *runner) { r.noteLag(lag) }, true, 8},
+		"killed, and booted":     {func(r *runner) { r.noteLag(lag) }, false, 0},
+		"failed":                 {func(r *runner) { r.noteLag(lag); r.forgetState(false) }, true, 8},
+		"caught up":              {func(r *runner) { r.noteLag(lag); r.noteLag(nil) }, true, 0},
+		"caught up, but doubted": {func(r *runner) { r.noteDoubt(lag); r.noteLag(lag); r.noteLag(nil) }, true, 8},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			r := attemptOf(t, "7", 0, io.Discard)
+			must(t, r.began(false))
+			c.first(r)
+			r = attemptOf(t, "7", 1, io.Discard)
+			must(t, r.began(c.restarted))
+			r.noteLag(nil)
+			r = attemptOf(t, "7", 2, io.Discard)
+			must(t, r.began(true))
+			if err := r.conclude(t.Context(), attempt.Result{}, nil); !errors.Is(err, statusOf(c.want)) {
+				t.Errorf("the job has ended with %v, want %d", err, c.want)
+			}
+		})
+	}
+}

@@ -73,7 +73,7 @@ func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, err
 		}
 	}
 	taken := []os.Signal{syscall.SIGUSR1, syscall.SIGCONT}
-	if r.local && !signal.Ignored(syscall.SIGHUP) { // its terminal has gone
+	if !signal.Ignored(syscall.SIGHUP) { // its terminal has gone
 		taken = append(taken, syscall.SIGHUP)
 	}
 	signals := r.env.TakeSignals(taken...)
@@ -124,6 +124,8 @@ func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, err
 	}
 	if r.script.Command != nil {
 		r.configureScript(&cfg, target, held.site)
+	} else {
+		cfg.Lagging = r.noteLag
 	}
 	defer r.guardCache(ctx)()
 	defer r.noteGapAgain()

@@ -72,7 +72,7 @@ func (r *runner) takeNotes(restarted bool) {
 func (r *runner) forgetState(succeeded bool) {
 	var keep []string
 	if !succeeded {
-		keep = append(r.script.Journals(), gapNote)
+		keep = append(r.script.Journals(), gapNote, lagNote)
 		if r.key != r.id {
 			keep = append(keep, allocationNote, bootedNote, privateNote, givenNote)
 		}
