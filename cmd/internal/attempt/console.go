@@ -132,8 +132,11 @@ func (c *console) copyReplaced(ctx context.Context, conn Conn) {
 	if ctx.Err() != nil {
 		return
 	}
-	if c.of.behind || !c.drained && c.lags.has(c) {
+	if c.of.behind {
 		c.miss(errBacklog)
+	} else if !c.drained && c.lags.has(c) {
+		c.miss(fault.New(fault.NoSpace, "guest %s was replaced while its output was behind, and its node has not "+
+			"delivered the rest", c.guest))
 	}
 	c.lags.forget(c)
 }

@@ -71,6 +71,8 @@ func (a *attempt) judgeOutput(ctx context.Context, w *watcher, result Result) (R
 		}
 	} else if a.suspected != nil {
 		w.miss(a.suspected)
+	} else {
+		a.settleLags(ctx, w)
 	}
 	if a.suspected != nil && w.outputLost() == nil && a.Doubted != nil {
 		a.Doubted(nil)

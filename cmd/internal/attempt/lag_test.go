@@ -11,10 +11,12 @@ import (
 )
 
 // lagging returns a job that has said that its output is behind, and whether it still says so.
-func (l *slowLog) lagging(t *testing.T) (*job, *atomic.Bool) {
+func (l *slowLog) lagging(t *testing.T, changes ...func(*attempt.Config)) (*job, *atomic.Bool) {
 	t.Helper()
 	lags := new(atomic.Bool)
-	j := l.start(t, func(c *attempt.Config) { c.Lagging = func(gap error) { lags.Store(gap != nil) } })
+	j := l.start(t, append(changes, func(c *attempt.Config) {
+		c.Lagging = func(gap error) { lags.Store(gap != nil) }
+	})...)
 	j.site.await("the job leaves word", lags.Load)
 	return j, lags
 }
@@ -59,6 +61,17 @@ func TestRun_TakesItsWordBackIfItHasCopiedAllBeforeItLeaves(t *testing.T) {
 	}
 }
 
+func TestRun_TakesItsWordBackIfAGuestHasFailedWithAStatus(t *testing.T) {
+	t.Parallel()
+	log := newSlowLog("fermata-exit 3\n")
+	log.stalls, log.runsOn = true, true
+	j, lags := log.lagging(t, func(c *attempt.Config) { c.Poll = 3 * time.Second })
+	close(log.leaving)
+	if log.wantAll(j, attempt.Result{Status: 3}); lags.Load() {
+		t.Error("a job that continues this one will fail")
+	}
+}
+
 func TestRun_FailsIfItLagsAndTheNodeOfItsReplacedGuestsIsLost(t *testing.T) {
 	t.Parallel()
 	log := newSlowLog("")
@@ -72,5 +85,5 @@ func TestRun_FailsIfItLagsAndTheNodeOfItsReplacedGuestsIsLost(t *testing.T) {
 	j.site.await("the job sees the new guests", func() bool { return log.epoch.Load() > first })
 	close(log.leaving)
 	_, err := j.wait()
-	wantClass(t, err, fault.NoSpace, "before its output had taken all lines")
+	wantClass(t, err, fault.NoSpace, "replaced while its output was behind")
 }

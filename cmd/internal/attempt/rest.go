@@ -45,6 +45,11 @@ func (a *attempt) readRest(ctx context.Context, w *watcher) {
 	a.endLines(w)
 }
 
+// settleLags replaces readRest for a job that has failed with a status. It looks whether consoles still lag.
+func (a *attempt) settleLags(ctx context.Context, w *watcher) {
+	a.glanceAt(ctx, slices.DeleteFunc(w.inOrder(), func(c *console) bool { return !w.lags.has(c) }))
+}
+
 // lacks reports whether the watcher knows no console, or such a one whose guest has not printed its status.
 func (w *watcher) lacks(such func(*console) bool) bool {
 	return len(w.consoles) == 0 || slices.ContainsFunc(w.inOrder(), func(c *console) bool { return !c.hasTold && such(c) })
