@@ -160,6 +160,7 @@ func TestRun_LeavesWordOfAGapUntilItHasFilledIt(t *testing.T) {
 	t.Parallel()
 	u := new(unfollowed)
 	var doubts []string
+	u.blind.Store(true) // or else the watcher might read the console first
 	u.start(t, func(c *attempt.Config) {
 		c.Doubted = func(gap error) { doubts = append(doubts, fmt.Sprint(gap != nil, " after ", u.output.Len() > 0)) }
 	}).preempt()
