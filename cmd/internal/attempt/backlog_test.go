@@ -79,8 +79,7 @@ func (c slowConn) TakeCheckpoint(
 	}
 	req.ThenStop = !c.log.runsOn
 	c.log.gone.Store(req.ThenStop)
-	events, err := c.Conn.TakeCheckpoint(ctx, req, options...)
-	return alteredEvents{events, c.log.answers}, err
+	return alteringConn{c.Conn, c.log.answers}.TakeCheckpoint(ctx, req, options...)
 }
 
 func (c slowConn) GetCluster(
@@ -94,6 +93,19 @@ func (c slowConn) GetCluster(
 		c.log.epoch.Store(all[1].GetEpoch())
 	}
 	return seen, err
+}
+
+// alteringConn alters the result of each checkpoint, unless alter is nil.
+type alteringConn struct {
+	attempt.Conn
+	alter func(*api.Event) error
+}
+
+func (a alteringConn) TakeCheckpoint(
+	ctx context.Context, req *api.CheckpointRequest, options ...grpc.CallOption,
+) (grpc.ServerStreamingClient[api.Event], error) {
+	events, err := a.Conn.TakeCheckpoint(ctx, req, options...)
+	return alteredEvents{events, a.alter}, err
 }
 
 type alteredEvents struct {
@@ -172,6 +184,16 @@ func (l *slowLog) evict(t *testing.T) *job {
 	l.gone.Store(true)
 	j.site.leave(j.nodes[1])
 	return j
+}
+
+// replace rolls the guests back, which loses the log, and waits until the job has seen that.
+func (l *slowLog) replace(j *job) {
+	j.site.t.Helper()
+	first := l.epoch.Load()
+	must(j.site.t, j.checkpoint())
+	l.gone.Store(true)
+	j.rollBack("n1")
+	j.site.await("the job sees the new guests", func() bool { return l.epoch.Load() > first })
 }
 
 func (l *slowLog) wantAll(j *job, want attempt.Result) {
@@ -254,11 +276,7 @@ func TestRun_NotesTheBacklogOfReplacedGuestsIfItLeavesWithoutACoordinator(t *tes
 	log := newSlowLog("")
 	log.lines, log.unsavable, log.stalls = strings.SplitAfter(strings.Repeat("line\n", 100_000), "\n"), true, true
 	j := log.start(t)
-	first := log.epoch.Load()
-	must(t, j.checkpoint())
-	log.gone.Store(true)
-	j.rollBack("n1")
-	j.site.await("the job sees the new guests", func() bool { return log.epoch.Load() > first })
+	log.replace(j)
 	log.unheard.Store(true)
 	close(log.leaving)
 	j.warnings <- attempt.Terminate

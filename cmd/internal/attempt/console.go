@@ -204,7 +204,7 @@ func (c *console) copy(ctx context.Context, conn Conn, follow bool) (err error) 
 			return errBacklog
 		}
 		if len(data) > 0 {
-			c.pass(data)
+			c.backlog.write(func() { c.flow.write(func() { c.addTimed(data) }) })
 		}
 		return nil
 	})
@@ -212,13 +212,6 @@ func (c *console) copy(ctx context.Context, conn Conn, follow bool) (err error) 
 		c.lags.forget(c)
 	}
 	return err
-}
-
-// pass passes on a piece of the console, and shows those who wait for it how that goes.
-func (c *console) pass(data []byte) {
-	c.backlog.write(func() {
-		c.flow.write(func() { c.pace.write(func() { c.add(data) }, func() { c.lags.note(c) }) })
-	})
 }
 
 func (c *console) add(data []byte) {

@@ -114,10 +114,9 @@ func (r racingStatuses) TakeCheckpoint(
 	ctx context.Context, req *api.CheckpointRequest, options ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[api.Event], error) {
 	r.asked.Store(true)
-	events, err := r.Conn.TakeCheckpoint(ctx, req, options...)
-	return alteredEvents{events, func(*api.Event) error {
+	return alteringConn{r.Conn, func(*api.Event) error {
 		return wait.Until(ctx, time.Millisecond, func() (bool, error) { return r.looks.Load() > 2, nil })
-	}}, err
+	}}.TakeCheckpoint(ctx, req, options...)
 }
 
 func TestRun_FailsIfACheckpointCutsAStatusAfterAnotherGuestHasSucceeded(t *testing.T) {

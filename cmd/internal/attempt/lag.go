@@ -14,20 +14,25 @@ var errLag = fault.New(fault.NoSpace, "the job ended while its output was behind
 
 // lags tells Config.Lagging whether any console lags. A checkpoint may then be newer than lines that only a node has.
 type lags struct {
-	tell func(gap error) // nil: nobody wants to know
+	tell func(gap error)
 
 	mu sync.Mutex // also serialises the calls of tell
 	// recent has the consoles that lag, and says whether the output has held them up since the previous look.
 	recent map[*console]bool
 }
 
+// newLags accepts nil for tell.
+func newLags(tell func(gap error)) *lags {
+	if tell == nil {
+		tell = func(error) {}
+	}
+	return &lags{tell: tell, recent: map[*console]bool{}}
+}
+
 func (l *lags) note(c *console) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.recent == nil {
-		l.recent = map[*console]bool{}
-	}
-	if len(l.recent) == 0 && l.tell != nil {
+	if len(l.recent) == 0 {
 		l.tell(errLag)
 	}
 	l.recent[c] = true
@@ -61,7 +66,7 @@ func (l *lags) forget(c *console) {
 
 func (l *lags) remove(c *console) {
 	before := len(l.recent)
-	if delete(l.recent, c); before == 1 && len(l.recent) == 0 && l.tell != nil {
+	if delete(l.recent, c); before == 1 && len(l.recent) == 0 {
 		l.tell(nil)
 	}
 }
@@ -72,19 +77,19 @@ type pace struct {
 	ended time.Time     // the previous piece
 }
 
-// write passes on a piece. It calls lags as soon as the debt is too high, because the piece may block for ever.
-func (p *pace) write(piece, lags func()) {
-	begun, called := time.Now(), make(chan struct{})
+// addTimed is add, but notes a lag as soon as the debt is too high, because the output may block for ever.
+func (c *console) addTimed(data []byte) {
+	p, begun, noted := &c.pace, time.Now(), make(chan struct{})
 	p.debt = max(0, p.debt-begun.Sub(p.ended))
 	alarm := time.AfterFunc(lagTolerance-p.debt, func() {
-		defer close(called)
-		lags()
+		defer close(noted)
+		c.lags.note(c)
 	})
-	piece()
+	c.add(data)
 	p.ended = time.Now()
 	p.debt = min(lagTolerance, p.debt+p.ended.Sub(begun))
 	if !alarm.Stop() {
-		<-called
-		lags() // it has lasted until now
+		<-noted
+		c.lags.note(c) // it has lasted until now
 	}
 }

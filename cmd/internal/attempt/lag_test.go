@@ -78,11 +78,7 @@ func TestRun_FailsIfItLagsAndTheNodeOfItsReplacedGuestsIsLost(t *testing.T) {
 	log.stalls, log.breaks = true, fault.New(fault.Unavailable, "the agent has ended")
 	log.lines = log.lines[:1]
 	j, _ := log.lagging(t)
-	log.gone.Store(true)
-	must(t, j.checkpoint())
-	first := log.epoch.Load()
-	j.rollBack("n1")
-	j.site.await("the job sees the new guests", func() bool { return log.epoch.Load() > first })
+	log.replace(j)
 	close(log.leaving)
 	_, err := j.wait()
 	wantClass(t, err, fault.NoSpace, "replaced while its output was behind")

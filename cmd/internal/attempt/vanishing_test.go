@@ -15,7 +15,6 @@ import (
 // vanishing is a coordinator that answers no look once it has been asked for the last checkpoint.
 type vanishing struct {
 	answers     func(*api.Event) error // if set, it alters the result of that checkpoint
-	returns     bool                   // at once
 	gone, hangs atomic.Bool
 }
 
@@ -31,9 +30,8 @@ type vanishingConn struct {
 func (v vanishingConn) TakeCheckpoint(
 	ctx context.Context, req *api.CheckpointRequest, options ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[api.Event], error) {
-	v.gone.Store(!v.returns)
-	events, err := v.Conn.TakeCheckpoint(ctx, req, options...)
-	return alteredEvents{events, v.answers}, err
+	v.gone.Store(true)
+	return alteringConn{v.Conn, v.answers}.TakeCheckpoint(ctx, req, options...)
 }
 
 func (v vanishingConn) GetCluster(
@@ -85,10 +83,10 @@ func TestRun_BelievesALookMoreThanTheAnswerToARepeatedRequest(t *testing.T) {
 	t.Parallel()
 	u, since := new(unfollowed), new(atomic.Uint64)
 	j := u.start(t, through(func(conn attempt.Conn) attempt.Conn {
-		return vanishingConn{conn, &vanishing{returns: true, answers: func(e *api.Event) error {
+		return alteringConn{conn, func(e *api.Event) error {
 			e.GetCheckpoint().Since, e.GetCheckpoint().Stopped = since.Load(), false
 			return nil
-		}}}
+		}}
 	}))
 	must(t, j.call(func(ctx context.Context, c api.OperatorClient) error {
 		now, err := c.GetCluster(ctx, &api.GetClusterRequest{Name: cluster})

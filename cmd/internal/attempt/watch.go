@@ -37,7 +37,7 @@ type watcher struct {
 
 	writing sync.Mutex // serialises writes to Console
 	backlog backlog
-	lags    lags
+	lags    *lags
 
 	mu     sync.Mutex
 	told   bool  // a guest has printed its status; guarded by mu
@@ -48,7 +48,7 @@ type watcher struct {
 func newWatcher(cfg Config, cluster string) *watcher {
 	return &watcher{
 		Config: cfg, cluster: cluster, seen: make(chan *api.Cluster, 1), ended: make(chan ending, 1),
-		resets: map[string]uint64{}, consoles: map[string]*console{}, lags: lags{tell: cfg.Lagging},
+		resets: map[string]uint64{}, consoles: map[string]*console{}, lags: newLags(cfg.Lagging),
 	}
 }
 
