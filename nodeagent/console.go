@@ -11,7 +11,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"fermata/nodeagent/dataplane"
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/internal/consolelog"
 	"fermata/protocol/api"
@@ -159,7 +158,7 @@ func (a *Agent) trimConsoles(ctx context.Context) {
 
 func (a *Agent) trimConsole(g *guest.Guest) {
 	for _, path := range g.Owner().Output() {
-		if err := dataplane.Trim(path, a.cfg.ConsoleBytes); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := consolelog.Trim(path, a.cfg.ConsoleBytes); err != nil && !errors.Is(err, os.ErrNotExist) {
 			a.log.Error("cannot trim console", "cluster", g.Cluster, "guest", g.Spec.Name, "error", err)
 		}
 	}

@@ -21,7 +21,7 @@ func (s *Server) trimOutput() {
 			continue
 		}
 		for _, path := range p.output {
-			if err := Trim(path, p.outputBytes); err != nil && !errors.Is(err, os.ErrNotExist) {
+			if err := consolelog.Trim(path, p.outputBytes); err != nil && !errors.Is(err, os.ErrNotExist) {
 				s.log.Error("cannot trim the output of a guest", "error", err)
 			}
 		}

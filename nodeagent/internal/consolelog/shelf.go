@@ -18,8 +18,8 @@ import (
 )
 
 // Shelf is a directory that keeps the logs of a batch job's guests after they have been destroyed. They are the job's
-// output, and no checkpoint has them. The logs of all but an attempt's last two incarnations are trimmed. They stay,
-// so that a job can tell whether it has missed something.
+// output, and no checkpoint has them. The shelf trims the logs of all but an attempt's last two incarnations. It does
+// not remove them, because a job detects lost output by a jump in the offsets.
 type Shelf string
 
 // olderLimit is the space for each of those older logs.
