@@ -14,7 +14,8 @@ import (
 // no attempt that continues them ends with status 0.
 const gapNote = "gap.json"
 
-// lagNote counts as a gapNote. It exists while the job's output is behind the consoles, which is taken back on its own.
+// lagNote counts as a gapNote. It exists while the job's output is behind the consoles. It is a file of its own, so
+// that a job which catches up does not remove the note of a gap.
 const lagNote = "lag.json"
 
 // gaps is what an attempt knows of missing output.
