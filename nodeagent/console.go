@@ -9,8 +9,6 @@ import (
 	"os"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/internal/consolelog"
 	"fermata/protocol/api"
@@ -36,6 +34,9 @@ const (
 // sending new output until ctx or the guest's incarnation ends. Output that was trimmed is skipped; each
 // chunk carries its own offset.
 func (a *Agent) ReadConsole(ctx context.Context, req *api.ConsoleRequest, send func(*api.ConsoleChunk) error) error {
+	if req.GetSaved() {
+		return a.sendSavedConsole(req, send)
+	}
 	log, err := a.findConsole(req)
 	if err != nil {
 		return err
@@ -63,15 +64,15 @@ func (a *Agent) sendConsole(
 	}
 	buf := make([]byte, maxChunk)
 	for last, warned := !req.Follow || log.ended, false; ; {
-		n, at, err := readKept(f, buf, offset)
+		n, at, err := consolelog.ReadKept(f, buf, offset)
 		if !req.Follow && offset >= end { // a guest may never stop printing
 			n = 0
 		}
-		if last && n == 0 && g != nil { // the disk may have filled up since trimConsoles has looked, which reports errors
+		if last && n == 0 { // the disk may have filled up since trimConsoles has looked, which reports errors
 			_ = consolelog.Guard(f.Name(), a.cfg.ConsoleBytes)
 		}
 		incomplete, unknown := consolelog.Incomplete(f)
-		if g != nil && g.Replaced() { // a rollback in place begins the same file anew
+		if g.Replaced() { // a rollback in place begins the same file anew
 			return nil
 		}
 		if err := cmp.Or(unknown, err); err != nil && !errors.Is(err, io.EOF) {
@@ -79,7 +80,7 @@ func (a *Agent) sendConsole(
 		}
 		if n > 0 || incomplete && !warned {
 			offset, warned = at+int64(n), incomplete
-			chunk := &api.ConsoleChunk{Data: buf[:n], Offset: uint64(at), Incomplete: incomplete, Epoch: req.Epoch}
+			chunk := &api.ConsoleChunk{Data: buf[:n], Offset: uint64(at), Incomplete: incomplete}
 			if err := send(chunk); err != nil {
 				return err
 			}
@@ -101,36 +102,24 @@ func (a *Agent) sendConsole(
 	}
 }
 
-// readKept reads output into b from the first byte at or after offset that was not trimmed. It
-// returns the offset of that byte.
-func readKept(f *os.File, b []byte, offset int64) (n int, at int64, err error) {
-	for {
-		at, err = nextKept(f, offset)
-		if err != nil {
-			return 0, offset, err
-		}
-		if n, err = f.ReadAt(b, at); n == 0 {
-			return 0, at, err
-		}
-		// If the output was trimmed during the read, b may hold zeros instead.
-		if now, err := nextKept(f, at); err == nil && now == at {
-			return n, at, nil
-		}
-		offset = at
+// sendSavedConsole is ReadConsole for a request with Saved.
+func (a *Agent) sendSavedConsole(req *api.ConsoleRequest, send func(*api.ConsoleChunk) error) error {
+	pieces, err := a.findSavedConsole(req)
+	if err != nil {
+		return err
 	}
-}
-
-// nextKept returns the offset of the first byte at or after offset that is not in a hole, or io.EOF
-// if there is none.
-func nextKept(f *os.File, offset int64) (int64, error) {
-	at, err := unix.Seek(int(f.Fd()), offset, unix.SEEK_DATA)
-	switch {
-	case errors.Is(err, unix.ENXIO):
-		return offset, io.EOF
-	case errors.Is(err, unix.EINVAL): // a file system without holes
-		return offset, nil
+	for _, p := range pieces {
+		for from := 0; from == 0 || from < len(p.Data); from += maxChunk {
+			err := send(&api.ConsoleChunk{
+				Data: p.Data[from:min(from+maxChunk, len(p.Data))], Offset: p.Offset + uint64(from),
+				Incomplete: p.Incomplete, SavedIn: p.SavedIn,
+			})
+			if err != nil {
+				return err
+			}
+		}
 	}
-	return at, err
+	return nil
 }
 
 // trimConsoles keeps the output of guests and their QEMUs within its limit until ctx ends, because

@@ -15,46 +15,23 @@ import (
 // openLog is the console of one incarnation of a guest.
 type openLog struct {
 	*os.File
-	guest  *guest.Guest    // nil if it has been destroyed
+	guest  *guest.Guest
 	ended  bool            // it prints no more
 	exited <-chan struct{} // closed when its process ends; nil if the agent does not learn of that
 }
 
-// findConsole opens the console that req asks for.
-func (a *Agent) findConsole(req *api.ConsoleRequest) (openLog, error) {
-	log, err := a.listedConsole(req)
-	if req.GetEpoch() == 0 || err != nil && fault.ClassOf(err) != fault.NotFound {
-		return log, err
-	}
-	if err == nil {
-		select {
-		case <-log.guest.Over(): // the file may be that of the next incarnation
-			_ = log.Close() // it was only opened
-		default:
-			return log, nil
-		}
-	}
-	label := consolelog.Label{Cluster: req.GetCluster(), Guest: req.GetGuest(), Epoch: req.GetEpoch()}
-	f, err := consolelog.ShelfIn(a.cfg.StateDir).Open(label)
-	if errors.Is(err, fs.ErrNotExist) {
-		err = a.noConsole(req)
-	}
-	return openLog{File: f, ended: true}, err
-}
-
-// listedConsole is findConsole for a guest that is still on this node. The last lines of one that has ended while no
-// agent ran may have a job's status.
-func (a *Agent) listedConsole(req *api.ConsoleRequest) (log openLog, err error) {
-	wanted := func(g *guest.Guest) bool { return g != nil && (req.GetEpoch() == 0 || req.GetEpoch() == g.Epoch) }
+// findConsole opens the console that req asks for. The last lines of a guest that has ended while no agent ran may have
+// a job's status.
+func (a *Agent) findConsole(req *api.ConsoleRequest) (log openLog, err error) {
 	g, absent := a.host.Find(req.GetCluster(), req.GetGuest())
-	if wanted(g) {
+	if isWanted(g, req) {
 		if log, err = openConsole(g); errors.Is(err, fs.ErrNotExist) && req.GetEpoch() != 0 {
 			return log, a.noConsole(req)
 		}
 		return log, err
 	}
 	g, ended := a.host.FindLost(req.GetCluster(), req.GetGuest())
-	if wanted(g) && (ended || req.GetEpoch() != 0) && len(g.Owner().Output()) > 0 {
+	if isWanted(g, req) && (ended || req.GetEpoch() != 0) && len(g.Owner().Output()) > 0 {
 		if f, err := os.Open(g.Owner().Output()[0]); !errors.Is(err, fs.ErrNotExist) {
 			return openLog{File: f, guest: g, ended: ended}, err
 		}
@@ -63,6 +40,32 @@ func (a *Agent) listedConsole(req *api.ConsoleRequest) (log openLog, err error) 
 		absent = a.noConsole(req)
 	}
 	return log, absent
+}
+
+// findSavedConsole returns what the checkpoint from which a guest was restored has of its console.
+func (a *Agent) findSavedConsole(req *api.ConsoleRequest) ([]*api.ConsoleChunk, error) {
+	g, absent := a.host.Find(req.GetCluster(), req.GetGuest())
+	if absent != nil {
+		g, _ = a.host.FindLost(req.GetCluster(), req.GetGuest())
+	}
+	if !isWanted(g, req) {
+		return nil, a.noConsole(req)
+	}
+	pieces, err := consolelog.Placed(g.Dir)
+	select {
+	case <-g.Over(): // its directory may be that of the next incarnation
+		return nil, a.noConsole(req)
+	default:
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the saved console of guest %s: %w", req.GetGuest(), err)
+	}
+	return pieces, nil
+}
+
+// isWanted accepts nil for g.
+func isWanted(g *guest.Guest, req *api.ConsoleRequest) bool {
+	return g != nil && (req.GetEpoch() == 0 || req.GetEpoch() == g.Epoch)
 }
 
 func (a *Agent) noConsole(req *api.ConsoleRequest) error {

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"fermata/nodeagent/internal/consolelog"
 	"fermata/protocol/api"
 	"fermata/protocol/wait"
 )
@@ -15,7 +14,7 @@ import (
 const jobPoll = time.Second
 
 // watchJobs looks after the batch jobs of this node until ctx ends. It reports their attempts to the coordinator,
-// renews their certificates, and destroys the guests and consoles of those that have ended.
+// renews their certificates, and destroys the guests of those that have ended.
 func (a *Agent) watchJobs(ctx context.Context) {
 	var known []*api.Job
 	var said string
@@ -24,7 +23,7 @@ func (a *Agent) watchJobs(ctx context.Context) {
 			known = now
 			a.tell()
 		}
-		errs := []error{consolelog.ShelfIn(a.cfg.StateDir).Clear(known)}
+		var errs []error
 		admitted := a.cfg.Jobs.All()
 		if len(admitted) > 0 {
 			errs = append(errs, a.cfg.Jobs.OfferRoom(uint64(a.cfg.MemoryBytes)))

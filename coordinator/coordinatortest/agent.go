@@ -81,6 +81,7 @@ type Agent struct {
 	loginSecret []byte                       // guarded by mu
 	jobMemory   map[string]uint64            // see LimitJob; guarded by mu
 	amend       func(*api.NodeInfo)          // see Amend; guarded by mu
+	consoles    atomic.Pointer[Consoles]     // see SetConsoles
 	slow        atomic.Bool                  // see StoreSlowly
 	vendor      string                       // see SetCPUVendor; guarded by mu
 	tier        *api.NodeTier                // see UseTier; guarded by mu
@@ -126,6 +127,7 @@ type guest struct {
 	stalled  string // why the guest stands still; empty: it does not
 	frames   uint64 // frames in flight at the next cut
 	injected uint64
+	console  *console
 }
 
 // New opens the repository and returns an agent. Run starts it.

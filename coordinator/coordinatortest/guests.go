@@ -1,7 +1,6 @@
 package coordinatortest
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -9,7 +8,6 @@ import (
 	"hash/fnv"
 	"maps"
 	"slices"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
@@ -18,7 +16,6 @@ import (
 	"fermata/imageio/repository"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
-	"fermata/protocol/wait"
 )
 
 // Sizes of the fake guests' memory, in pages.
@@ -207,7 +204,7 @@ func (a *Agent) makeGuests(ctx context.Context, req *api.CreateGuestsRequest) (m
 		}
 	}
 	for i, spec := range req.GetGuests() {
-		g := &guest{spec: spec}
+		g := &guest{spec: spec, console: a.newConsole(spec.GetName(), req.GetEpoch())}
 		if err := g.readBases(ctx, reader); err != nil {
 			return nil, err
 		}
@@ -269,7 +266,11 @@ func (g *guest) restore(ctx context.Context, reader *repository.Reader, image *a
 		case "memory":
 			g.memory = data
 		case "channel":
-			g.injected += o.GetCount()
+			if g.injected += o.GetCount(); o.GetName() == consoleChannel {
+				if err := proto.Unmarshal(data, &g.console.saved); err != nil {
+					return err
+				}
+			}
 		}
 	}
 	if len(g.memory) != MemoryBytes {
@@ -331,21 +332,6 @@ func (a *Agent) DestroyGuests(ctx context.Context, req *api.DestroyGuestsRequest
 		return nil
 	})
 	return &api.DestroyGuestsReply{}, err
-}
-
-// ReadConsole implements api.NodeServer.
-func (a *Agent) ReadConsole(req *api.ConsoleRequest, stream grpc.ServerStreamingServer[api.ConsoleChunk]) error {
-	text := []byte("guest " + req.GetGuest() + " on " + a.cfg.Name + "\n")
-	chunk := &api.ConsoleChunk{Data: text[min(req.GetOffset(), uint64(len(text))):], Epoch: req.GetEpoch()}
-	if err := stream.Send(chunk); err != nil {
-		return err
-	}
-	if epoch := cmp.Or(req.GetEpoch(), a.Epoch(req.GetCluster())); req.GetFollow() { // until the incarnation ends
-		_ = wait.Until(stream.Context(), 10*time.Millisecond, func() (bool, error) {
-			return a.Epoch(req.GetCluster()) != epoch || len(a.Guests(req.GetCluster())) == 0, nil
-		})
-	}
-	return nil
 }
 
 // TraceFrames implements api.NodeServer. It sends a single frame.

@@ -37,10 +37,11 @@ type member struct {
 
 // savedGuest is a guest as it was at the cut.
 type savedGuest struct {
-	bases  map[string][]byte
-	spec   *api.GuestSpec
-	memory []byte
-	report *api.GuestReport
+	console []byte // nil: it is not saved
+	bases   map[string][]byte
+	spec    *api.GuestSpec
+	memory  []byte
+	report  *api.GuestReport
 }
 
 func (a *Agent) newMember(cluster string, epoch uint64, guests map[string]*guest) (*member, error) {
@@ -143,7 +144,7 @@ func (m *member) fail(action round.Action, err error) {
 func (m *member) save() {
 	for i, name := range sortedKeys(m.guests) {
 		g := m.guests[name]
-		m.saved = append(m.saved, savedGuest{spec: g.spec, bases: g.bases, memory: slices.Clone(g.memory), report: &api.GuestReport{
+		m.saved = append(m.saved, savedGuest{console: m.agent.saveConsole(g), spec: g.spec, bases: g.bases, memory: slices.Clone(g.memory), report: &api.GuestReport{
 			Name: name, Node: m.agent.cfg.Name, PauseUs: 2000 + uint64(i), GateUs: 100, StopUs: 200, DevicesUs: 300, MemoryUs: 400,
 			ChannelsUs: 500, ResumeUs: 600, StoppedUnixNs: time.Now().Add(m.agent.ahead).UnixNano(), UndrainedNics: uint32(i),
 			RawBytes: MemoryBytes, NonZeroBytes: (commonPages + ownPages) * pageBytes, RestartNeeds: m.needs,
@@ -190,6 +191,9 @@ func (g savedGuest) write(ctx context.Context, w *repository.Writer, vendor stri
 	parts := []part{{"memory", "ram", g.memory, 0}, {"devices", "devices", []byte("devices of " + name), 0}}
 	if n := g.report.GetFramesRecorded(); n > 0 {
 		parts = append(parts, part{"channel", "eth0", fmt.Appendf(nil, "%d frames for %s", n, name), n})
+	}
+	if g.console != nil {
+		parts = append(parts, part{"channel", consoleChannel, g.console, 0})
 	}
 	for _, disk := range sortedKeys(g.bases) {
 		parts = append(parts, part{"disk-base", disk, g.bases[disk], 0})

@@ -9,7 +9,6 @@ import (
 
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/inventory"
-	"fermata/coordinator/store"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
@@ -38,18 +37,6 @@ func (r *Reader) liveNode(ctx context.Context, name string) (api.NodeClient, err
 	return client, nil
 }
 
-// checkHosts refuses a node that does not have the attempt, so that a job learns nothing about other nodes.
-func (r *Reader) checkHosts(ctx context.Context, node string, attempt store.Job) error {
-	if err := store.CheckName("node", node); err != nil {
-		return err
-	}
-	info, err := r.cfg.Store.Node(ctx, node)
-	if errors.Is(err, store.ErrNotFound) || err == nil && !info.Hosts(attempt.API()) {
-		return fault.New(fault.NotFound, "node %s keeps no console of this cluster", node)
-	}
-	return err
-}
-
 // Console forwards the console output of a guest until its node has sent all of it or, if
 // req asks to follow, until the reader disconnects.
 func (r *Reader) Console(ctx context.Context, req *api.ConsoleRequest, send func(*api.ConsoleChunk) error) error {
@@ -60,12 +47,6 @@ func (r *Reader) Console(ctx context.Context, req *api.ConsoleRequest, send func
 	name, assigned := rec.Assignments[req.GetGuest()]
 	if !assigned {
 		return fault.New(fault.NotFound, "guest %s of cluster %s is not assigned to a node", req.GetGuest(), req.GetCluster())
-	}
-	if earlier := req.GetReplacedOn(); earlier != "" && earlier != name {
-		if err := r.checkHosts(ctx, earlier, rec.Job); err != nil {
-			return err
-		}
-		name = earlier
 	}
 	client, err := r.liveNode(ctx, name)
 	if err != nil {

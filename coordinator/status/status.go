@@ -105,7 +105,7 @@ func (r *Reader) withGuests(ctx context.Context, recs []store.Cluster, infos []*
 	for _, rec := range recs {
 		out := &api.Cluster{
 			Name: rec.Name, Epoch: rec.Epoch, SpecYaml: rec.Spec, WaitsWith: waitsWith(rec),
-			CreatedUnixNs: rec.Created.UnixNano(), IncarnationEpoch: rec.Since, SavedInEpoch: rec.Lineage.Oldest,
+			CreatedUnixNs: rec.Created.UnixNano(), IncarnationEpoch: rec.Since,
 		}
 		out.State, out.Reason = recorded(rec)
 		if caller.Role == identity.Viewer { // user_data, command lines and hooks may contain secrets

@@ -75,6 +75,9 @@ func (b *builder) make(ctx context.Context, l loader) (err error) {
 	if err := l.load(ctx, b, rec); err != nil {
 		return err
 	}
+	if err := b.placeSavedConsole(ctx); err != nil {
+		return err
+	}
 	g.Image.Store(b.image)
 	g.Bases.Use(g.Machine.State().Config.Disks)
 	rec.Created, rec.Lacked, rec.Bases = true, g.Lacked, g.Bases.Record()

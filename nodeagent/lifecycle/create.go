@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
@@ -111,12 +110,7 @@ func (k *Keeper) create(ctx context.Context, req *api.CreateGuestsRequest, repor
 	for n, b := range builders {
 		b.takeOver(earliers[missing[n]])
 		b.updates, earliers[missing[n]] = updates, earlier{}
-		steps.Add(func(ctx context.Context) error {
-			if kept := b.earlier.kept; kept != nil { // or its output would pass for that of the new incarnation
-				_ = os.Truncate(kept.Machine.ConsolePath(), 0) // it may be gone
-			}
-			return k.destroyGuest(ctx, c, b.guest)
-		})
+		steps.Add(func(ctx context.Context) error { return k.destroyGuest(ctx, c, b.guest) })
 	}
 	own := ownPacks(req)
 	lazyDisks := loading == api.DiskLoading_DISK_LOADING_LAZY && req.Memory != api.MemoryLoading_MEMORY_LOADING_LAZY

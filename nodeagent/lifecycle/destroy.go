@@ -116,7 +116,6 @@ func (k *Keeper) destroyGuest(ctx context.Context, c *guest.Cluster, g *guest.Gu
 	if err := k.Wire.LeaveGuest(g); err != nil {
 		return err
 	}
-	k.shelveConsole(g, false)
 	if err := k.Host.RemoveFiles(c.Name, g.Spec.Name); err != nil {
 		return err
 	}

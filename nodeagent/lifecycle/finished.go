@@ -30,6 +30,9 @@ func (b *builder) makeFinished(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := b.placeSavedConsole(ctx); err != nil {
+		return err
+	}
 	// A finished guest outlasts a crash of its node.
 	if err := errors.Join(g.SyncOverlays(), vfs.OS{}.SyncDir(g.Dir)); err != nil {
 		return err

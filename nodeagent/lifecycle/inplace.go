@@ -223,11 +223,7 @@ func (k *Keeper) setAside(ctx context.Context, c *guest.Cluster, g *guest.Guest)
 	}
 	ctx, cancel := context.WithTimeout(ctx, guest.DiskBudget)
 	defer cancel()
-	if err := g.Machine.Abandon(ctx); err != nil {
-		return err
-	}
-	k.shelveConsole(g, true)
-	return nil
+	return g.Machine.Abandon(ctx)
 }
 
 // takeOver gives the builder's guest the machine of the earlier one, if that was kept.

@@ -17,6 +17,7 @@ import (
 	"fermata/nodeagent/guest"
 	"fermata/nodeagent/hostfile"
 	"fermata/nodeagent/internal/consolelog"
+	"fermata/nodeagent/storage"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/vmm"
@@ -69,22 +70,22 @@ func (k *Keeper) joinJob(g *guest.Guest) error {
 	return nil
 }
 
-// shelveConsole keeps the console of a job's guest that prints no more, because the job may not have copied all of it.
-// A guest that is put back in place leaves its log to the next incarnation.
-func (k *Keeper) shelveConsole(g *guest.Guest, inPlace bool) {
-	output := g.Owner().Output()
-	if g.Spec.Job == nil || len(output) == 0 || g.Replaced() {
-		return
+// placeSavedConsole gives the restored guest of a job what its checkpoint has of its console.
+func (b *builder) placeSavedConsole(ctx context.Context) (err error) {
+	if b.guest.Spec.Job == nil || b.image == nil {
+		return nil
 	}
-	label := consolelog.Label{Cluster: g.Cluster, Guest: g.Spec.Name, Epoch: g.Epoch}
-	shelf := consolelog.ShelfIn(k.Host.StateDir)
-	keep := shelf.Put
-	if inPlace {
-		keep = shelf.Copy
+	var saved []byte
+	if obj := storage.Find(b.image, storage.KindChannel, storage.ChannelConsole); obj != nil {
+		saved, err = b.readBytes(ctx, obj, consolelog.MaxSavedBytes)
 	}
-	if err := keep(g.Spec.Job, label, output[0], k.Wire.ConsoleBytes); err != nil {
-		k.Host.Log.Warn("cannot keep a console for its job", "cluster", g.Cluster, "guest", g.Spec.Name, "error", err)
+	if err == nil {
+		err = consolelog.Place(b.guest.Dir, saved)
 	}
+	if err != nil {
+		return fmt.Errorf("restore the console: %w", err)
+	}
+	return nil
 }
 
 // EndOrphans destroys the guests of jobs that have ended on this node. It needs no coordinator.

@@ -277,6 +277,7 @@ func (s *session) save(ctx context.Context, g *guestCut) (err error) {
 		return err
 	}
 	g.times.begin(stepOther)
+	g.cutConsole()
 	if err := failpoint.Inject(ctx, failpoint.AgentAfterSaveDevices); err != nil {
 		return err
 	}

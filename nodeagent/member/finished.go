@@ -83,6 +83,10 @@ func (s resumedSession) persistFinished(
 		}
 		g.volumes[i].addTo(image, g.report)
 	}
+	g.cutConsole()
+	if err := s.includeConsole(ctx, g, image); err != nil {
+		return nil, err
+	}
 	return image, s.includeBases(ctx, g, image, meter)
 }
 

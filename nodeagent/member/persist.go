@@ -160,6 +160,9 @@ func (s resumedSession) persistGuest(ctx context.Context, g *guestCut, meter *st
 		obj.Count = uint64(len(r.frames))
 		gi.Objects = append(gi.Objects, obj)
 	}
+	if err := s.includeConsole(ctx, g, gi); err != nil {
+		return nil, err
+	}
 	for _, f := range []struct{ name, path string }{{storage.BootKernel, g.Boot.Kernel}, {storage.BootInitrd, g.Boot.Initrd}} {
 		if f.path == "" {
 			continue

@@ -13,6 +13,7 @@ import (
 	"fermata/imageio/repository"
 	"fermata/nodeagent/capture"
 	"fermata/nodeagent/guest"
+	"fermata/nodeagent/internal/consolelog"
 	"fermata/nodeagent/internal/crew"
 	"fermata/nodeagent/internal/pages"
 	"fermata/nodeagent/sentry"
@@ -88,7 +89,8 @@ type guestCut struct {
 	volumes []*volume    // memory first
 	devices devstate.Captured
 	frames  []recordedFrames
-	ran     bool // the watchdog resumed the guest while it was being saved
+	console consolelog.Cut // only for the guest of a job
+	ran     bool           // the watchdog resumed the guest while it was being saved
 
 	// hidden is the memory that is not read for this cut. registered is the part of it that the
 	// guest has registered. Both are as they were when the guest had been paused.

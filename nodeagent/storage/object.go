@@ -26,6 +26,9 @@ const (
 	BootSeed   = "seed"
 )
 
+// ChannelConsole names the channel from the console of a job's guest to the job. No NIC can have this name.
+const ChannelConsole = "console.out"
+
 // Find returns the object of an image with the given kind and name, or nil if there is none.
 func Find(image *api.GuestImage, kind, name string) *api.ImageObject {
 	for _, o := range image.GetObjects() {

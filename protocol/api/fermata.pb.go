@@ -4684,10 +4684,10 @@ type ConsoleRequest struct {
 	Offset  uint64                 `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"` // bytes to skip from the beginning
 	Follow  bool                   `protobuf:"varint,4,opt,name=follow,proto3" json:"follow,omitempty"` // keep streaming new output
 	Tail    uint32                 `protobuf:"varint,5,opt,name=tail,proto3" json:"tail,omitempty"`     // begin at most so many bytes before the end; 0: no limit. Older agents ignore it
-	// Read the incarnation that began in this epoch; 0: the present one. For a batch job, a node keeps those that have
-	// ended until the attempt ends, and trims all but the last two. Older agents ignore it, and keep none.
-	Epoch         uint64 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	ReplacedOn    string `protobuf:"bytes,7,opt,name=replaced_on,json=replacedOn,proto3" json:"replaced_on,omitempty"` // the node of that incarnation, if another one has followed it
+	Epoch   uint64                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`   // fail unless the guest's present incarnation began in this epoch; 0: any. Older agents ignore it
+	// Send instead the SavedConsole of the checkpoint from which that incarnation was restarted, if it has one. The
+	// fields offset, follow and tail do not apply. Older agents ignore it, so their chunks have no saved_in.
+	Saved         bool `protobuf:"varint,8,opt,name=saved,proto3" json:"saved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4764,11 +4764,11 @@ func (x *ConsoleRequest) GetEpoch() uint64 {
 	return 0
 }
 
-func (x *ConsoleRequest) GetReplacedOn() string {
+func (x *ConsoleRequest) GetSaved() bool {
 	if x != nil {
-		return x.ReplacedOn
+		return x.Saved
 	}
-	return ""
+	return false
 }
 
 type ConsoleChunk struct {
@@ -4778,7 +4778,7 @@ type ConsoleChunk struct {
 	// The node has had no room for this console, so output may be missing anywhere in it, without a jump in the offsets.
 	// All later chunks say so, too. The first that does may have no data.
 	Incomplete    bool   `protobuf:"varint,3,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
-	Epoch         uint64 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"` // as in the request; 0 from older agents
+	SavedIn       uint64 `protobuf:"varint,5,opt,name=saved_in,json=savedIn,proto3" json:"saved_in,omitempty"` // in a SavedConsole: the epoch in which the incarnation began that has printed it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4834,11 +4834,59 @@ func (x *ConsoleChunk) GetIncomplete() bool {
 	return false
 }
 
-func (x *ConsoleChunk) GetEpoch() uint64 {
+func (x *ConsoleChunk) GetSavedIn() uint64 {
 	if x != nil {
-		return x.Epoch
+		return x.SavedIn
 	}
 	return 0
+}
+
+// SavedConsole is the end of what the guest of a batch job had printed at the cut of a checkpoint. The job may not have
+// copied all of it.
+type SavedConsole struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One for each incarnation that has led to the checkpoint, oldest first, and without a limit of 64 KiB. If output is
+	// missing at the beginning, the first has an offset above 0. It may have no data.
+	Pieces        []*ConsoleChunk `protobuf:"bytes,1,rep,name=pieces,proto3" json:"pieces,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SavedConsole) Reset() {
+	*x = SavedConsole{}
+	mi := &file_fermata_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SavedConsole) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SavedConsole) ProtoMessage() {}
+
+func (x *SavedConsole) ProtoReflect() protoreflect.Message {
+	mi := &file_fermata_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SavedConsole.ProtoReflect.Descriptor instead.
+func (*SavedConsole) Descriptor() ([]byte, []int) {
+	return file_fermata_proto_rawDescGZIP(), []int{68}
+}
+
+func (x *SavedConsole) GetPieces() []*ConsoleChunk {
+	if x != nil {
+		return x.Pieces
+	}
+	return nil
 }
 
 type ScreenshotRequest struct {
@@ -4851,7 +4899,7 @@ type ScreenshotRequest struct {
 
 func (x *ScreenshotRequest) Reset() {
 	*x = ScreenshotRequest{}
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4863,7 +4911,7 @@ func (x *ScreenshotRequest) String() string {
 func (*ScreenshotRequest) ProtoMessage() {}
 
 func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[68]
+	mi := &file_fermata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4876,7 +4924,7 @@ func (x *ScreenshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotRequest.ProtoReflect.Descriptor instead.
 func (*ScreenshotRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{68}
+	return file_fermata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ScreenshotRequest) GetCluster() string {
@@ -4902,7 +4950,7 @@ type ScreenshotReply struct {
 
 func (x *ScreenshotReply) Reset() {
 	*x = ScreenshotReply{}
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4914,7 +4962,7 @@ func (x *ScreenshotReply) String() string {
 func (*ScreenshotReply) ProtoMessage() {}
 
 func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[69]
+	mi := &file_fermata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4927,7 +4975,7 @@ func (x *ScreenshotReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScreenshotReply.ProtoReflect.Descriptor instead.
 func (*ScreenshotReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{69}
+	return file_fermata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ScreenshotReply) GetPng() []byte {
@@ -4955,7 +5003,7 @@ type AttachRequest struct {
 
 func (x *AttachRequest) Reset() {
 	*x = AttachRequest{}
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4967,7 +5015,7 @@ func (x *AttachRequest) String() string {
 func (*AttachRequest) ProtoMessage() {}
 
 func (x *AttachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[70]
+	mi := &file_fermata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4980,7 +5028,7 @@ func (x *AttachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachRequest.ProtoReflect.Descriptor instead.
 func (*AttachRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{70}
+	return file_fermata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *AttachRequest) GetTarget() *AttachTarget {
@@ -5029,7 +5077,7 @@ type AttachTarget struct {
 
 func (x *AttachTarget) Reset() {
 	*x = AttachTarget{}
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5041,7 +5089,7 @@ func (x *AttachTarget) String() string {
 func (*AttachTarget) ProtoMessage() {}
 
 func (x *AttachTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[71]
+	mi := &file_fermata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5054,7 +5102,7 @@ func (x *AttachTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachTarget.ProtoReflect.Descriptor instead.
 func (*AttachTarget) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{71}
+	return file_fermata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *AttachTarget) GetCluster() string {
@@ -5128,7 +5176,7 @@ type AttachReply struct {
 
 func (x *AttachReply) Reset() {
 	*x = AttachReply{}
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5140,7 +5188,7 @@ func (x *AttachReply) String() string {
 func (*AttachReply) ProtoMessage() {}
 
 func (x *AttachReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[72]
+	mi := &file_fermata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5153,7 +5201,7 @@ func (x *AttachReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttachReply.ProtoReflect.Descriptor instead.
 func (*AttachReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{72}
+	return file_fermata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *AttachReply) GetKeys() []byte {
@@ -5230,7 +5278,7 @@ type Fault struct {
 
 func (x *Fault) Reset() {
 	*x = Fault{}
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5242,7 +5290,7 @@ func (x *Fault) String() string {
 func (*Fault) ProtoMessage() {}
 
 func (x *Fault) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[73]
+	mi := &file_fermata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5255,7 +5303,7 @@ func (x *Fault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fault.ProtoReflect.Descriptor instead.
 func (*Fault) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{73}
+	return file_fermata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Fault) GetKind() string {
@@ -5458,7 +5506,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5470,7 +5518,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[74]
+	mi := &file_fermata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5483,7 +5531,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{74}
+	return file_fermata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Link) GetFrom() string {
@@ -5525,7 +5573,7 @@ type Injection struct {
 
 func (x *Injection) Reset() {
 	*x = Injection{}
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5537,7 +5585,7 @@ func (x *Injection) String() string {
 func (*Injection) ProtoMessage() {}
 
 func (x *Injection) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[75]
+	mi := &file_fermata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5550,7 +5598,7 @@ func (x *Injection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Injection.ProtoReflect.Descriptor instead.
 func (*Injection) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{75}
+	return file_fermata_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Injection) GetId() string {
@@ -5671,7 +5719,7 @@ type DiskWrite struct {
 
 func (x *DiskWrite) Reset() {
 	*x = DiskWrite{}
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5683,7 +5731,7 @@ func (x *DiskWrite) String() string {
 func (*DiskWrite) ProtoMessage() {}
 
 func (x *DiskWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[76]
+	mi := &file_fermata_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5696,7 +5744,7 @@ func (x *DiskWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskWrite.ProtoReflect.Descriptor instead.
 func (*DiskWrite) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{76}
+	return file_fermata_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DiskWrite) GetGuest() string {
@@ -5739,7 +5787,7 @@ type InjectRequest struct {
 
 func (x *InjectRequest) Reset() {
 	*x = InjectRequest{}
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5751,7 +5799,7 @@ func (x *InjectRequest) String() string {
 func (*InjectRequest) ProtoMessage() {}
 
 func (x *InjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[77]
+	mi := &file_fermata_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5764,7 +5812,7 @@ func (x *InjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InjectRequest.ProtoReflect.Descriptor instead.
 func (*InjectRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{77}
+	return file_fermata_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *InjectRequest) GetCluster() string {
@@ -5804,7 +5852,7 @@ type ListInjectionsRequest struct {
 
 func (x *ListInjectionsRequest) Reset() {
 	*x = ListInjectionsRequest{}
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5816,7 +5864,7 @@ func (x *ListInjectionsRequest) String() string {
 func (*ListInjectionsRequest) ProtoMessage() {}
 
 func (x *ListInjectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[78]
+	mi := &file_fermata_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5829,7 +5877,7 @@ func (x *ListInjectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInjectionsRequest.ProtoReflect.Descriptor instead.
 func (*ListInjectionsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{78}
+	return file_fermata_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListInjectionsRequest) GetCluster() string {
@@ -5849,7 +5897,7 @@ type ClearInjectionsRequest struct {
 
 func (x *ClearInjectionsRequest) Reset() {
 	*x = ClearInjectionsRequest{}
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5861,7 +5909,7 @@ func (x *ClearInjectionsRequest) String() string {
 func (*ClearInjectionsRequest) ProtoMessage() {}
 
 func (x *ClearInjectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[79]
+	mi := &file_fermata_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5874,7 +5922,7 @@ func (x *ClearInjectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearInjectionsRequest.ProtoReflect.Descriptor instead.
 func (*ClearInjectionsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{79}
+	return file_fermata_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ClearInjectionsRequest) GetCluster() string {
@@ -5901,7 +5949,7 @@ type Injections struct {
 
 func (x *Injections) Reset() {
 	*x = Injections{}
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5913,7 +5961,7 @@ func (x *Injections) String() string {
 func (*Injections) ProtoMessage() {}
 
 func (x *Injections) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[80]
+	mi := &file_fermata_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5926,7 +5974,7 @@ func (x *Injections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Injections.ProtoReflect.Descriptor instead.
 func (*Injections) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{80}
+	return file_fermata_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Injections) GetInjections() []*Injection {
@@ -5954,7 +6002,7 @@ type TraceRequest struct {
 
 func (x *TraceRequest) Reset() {
 	*x = TraceRequest{}
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5966,7 +6014,7 @@ func (x *TraceRequest) String() string {
 func (*TraceRequest) ProtoMessage() {}
 
 func (x *TraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[81]
+	mi := &file_fermata_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5979,7 +6027,7 @@ func (x *TraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceRequest.ProtoReflect.Descriptor instead.
 func (*TraceRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{81}
+	return file_fermata_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *TraceRequest) GetCluster() string {
@@ -6014,7 +6062,7 @@ type TraceChunk struct {
 
 func (x *TraceChunk) Reset() {
 	*x = TraceChunk{}
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6026,7 +6074,7 @@ func (x *TraceChunk) String() string {
 func (*TraceChunk) ProtoMessage() {}
 
 func (x *TraceChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[82]
+	mi := &file_fermata_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6039,7 +6087,7 @@ func (x *TraceChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceChunk.ProtoReflect.Descriptor instead.
 func (*TraceChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{82}
+	return file_fermata_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *TraceChunk) GetFrames() []*TracedFrame {
@@ -6080,7 +6128,7 @@ type TracedFrame struct {
 
 func (x *TracedFrame) Reset() {
 	*x = TracedFrame{}
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6092,7 +6140,7 @@ func (x *TracedFrame) String() string {
 func (*TracedFrame) ProtoMessage() {}
 
 func (x *TracedFrame) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[83]
+	mi := &file_fermata_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6105,7 +6153,7 @@ func (x *TracedFrame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TracedFrame.ProtoReflect.Descriptor instead.
 func (*TracedFrame) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{83}
+	return file_fermata_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *TracedFrame) GetUnixNs() int64 {
@@ -6189,7 +6237,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6201,7 +6249,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[84]
+	mi := &file_fermata_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6214,7 +6262,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{84}
+	return file_fermata_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Event) GetStep() string {
@@ -6365,16 +6413,13 @@ type Cluster struct {
 	Tier             *TierStatus     `protobuf:"bytes,15,opt,name=tier,proto3" json:"tier,omitempty"`                                                  // absent unless the cluster has transient checkpoints, or a schedule for them
 	WaitsWith        string          `protobuf:"bytes,16,opt,name=waits_with,json=waitsWith,proto3" json:"waits_with,omitempty"`                       // ID of the checkpoint that has saved it from a node that left; empty: it has run since
 	IncarnationEpoch uint64          `protobuf:"varint,17,opt,name=incarnation_epoch,json=incarnationEpoch,proto3" json:"incarnation_epoch,omitempty"` // in which its present or last incarnation began; 0: it was never started
-	// The epoch in which the incarnation began that took the checkpoint from which that one was restarted. If that is no
-	// longer known, it is the epoch of the checkpoint. 0: the guests have booted.
-	SavedInEpoch  uint64 `protobuf:"varint,18,opt,name=saved_in_epoch,json=savedInEpoch,proto3" json:"saved_in_epoch,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6386,7 +6431,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[85]
+	mi := &file_fermata_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6399,7 +6444,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{85}
+	return file_fermata_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Cluster) GetName() string {
@@ -6521,13 +6566,6 @@ func (x *Cluster) GetIncarnationEpoch() uint64 {
 	return 0
 }
 
-func (x *Cluster) GetSavedInEpoch() uint64 {
-	if x != nil {
-		return x.SavedInEpoch
-	}
-	return 0
-}
-
 type GuestStatus struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Name             string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -6555,7 +6593,7 @@ type GuestStatus struct {
 
 func (x *GuestStatus) Reset() {
 	*x = GuestStatus{}
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6567,7 +6605,7 @@ func (x *GuestStatus) String() string {
 func (*GuestStatus) ProtoMessage() {}
 
 func (x *GuestStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[86]
+	mi := &file_fermata_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6580,7 +6618,7 @@ func (x *GuestStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestStatus.ProtoReflect.Descriptor instead.
 func (*GuestStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{86}
+	return file_fermata_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *GuestStatus) GetName() string {
@@ -6728,7 +6766,7 @@ type GuestResets struct {
 
 func (x *GuestResets) Reset() {
 	*x = GuestResets{}
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6740,7 +6778,7 @@ func (x *GuestResets) String() string {
 func (*GuestResets) ProtoMessage() {}
 
 func (x *GuestResets) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[87]
+	mi := &file_fermata_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6753,7 +6791,7 @@ func (x *GuestResets) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestResets.ProtoReflect.Descriptor instead.
 func (*GuestResets) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{87}
+	return file_fermata_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *GuestResets) GetCount() uint64 {
@@ -6801,7 +6839,7 @@ type NICStatus struct {
 
 func (x *NICStatus) Reset() {
 	*x = NICStatus{}
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6813,7 +6851,7 @@ func (x *NICStatus) String() string {
 func (*NICStatus) ProtoMessage() {}
 
 func (x *NICStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[88]
+	mi := &file_fermata_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6826,7 +6864,7 @@ func (x *NICStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICStatus.ProtoReflect.Descriptor instead.
 func (*NICStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{88}
+	return file_fermata_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *NICStatus) GetName() string {
@@ -7000,7 +7038,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7012,7 +7050,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[89]
+	mi := &file_fermata_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7025,7 +7063,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{89}
+	return file_fermata_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Checkpoint) GetId() string {
@@ -7348,7 +7386,7 @@ type GuestReport struct {
 
 func (x *GuestReport) Reset() {
 	*x = GuestReport{}
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7360,7 +7398,7 @@ func (x *GuestReport) String() string {
 func (*GuestReport) ProtoMessage() {}
 
 func (x *GuestReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[90]
+	mi := &file_fermata_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7373,7 +7411,7 @@ func (x *GuestReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReport.ProtoReflect.Descriptor instead.
 func (*GuestReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{90}
+	return file_fermata_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *GuestReport) GetName() string {
@@ -7720,7 +7758,7 @@ type DiskReport struct {
 
 func (x *DiskReport) Reset() {
 	*x = DiskReport{}
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7732,7 +7770,7 @@ func (x *DiskReport) String() string {
 func (*DiskReport) ProtoMessage() {}
 
 func (x *DiskReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[91]
+	mi := &file_fermata_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7745,7 +7783,7 @@ func (x *DiskReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskReport.ProtoReflect.Descriptor instead.
 func (*DiskReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{91}
+	return file_fermata_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *DiskReport) GetName() string {
@@ -7819,7 +7857,7 @@ type RestartReport struct {
 
 func (x *RestartReport) Reset() {
 	*x = RestartReport{}
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7831,7 +7869,7 @@ func (x *RestartReport) String() string {
 func (*RestartReport) ProtoMessage() {}
 
 func (x *RestartReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[92]
+	mi := &file_fermata_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7844,7 +7882,7 @@ func (x *RestartReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestartReport.ProtoReflect.Descriptor instead.
 func (*RestartReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{92}
+	return file_fermata_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *RestartReport) GetCheckpointId() string {
@@ -7979,7 +8017,7 @@ type Assignment struct {
 
 func (x *Assignment) Reset() {
 	*x = Assignment{}
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7991,7 +8029,7 @@ func (x *Assignment) String() string {
 func (*Assignment) ProtoMessage() {}
 
 func (x *Assignment) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[93]
+	mi := &file_fermata_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8004,7 +8042,7 @@ func (x *Assignment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Assignment.ProtoReflect.Descriptor instead.
 func (*Assignment) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{93}
+	return file_fermata_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Assignment) GetGuest() string {
@@ -8058,7 +8096,7 @@ type VerifyReport struct {
 
 func (x *VerifyReport) Reset() {
 	*x = VerifyReport{}
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8070,7 +8108,7 @@ func (x *VerifyReport) String() string {
 func (*VerifyReport) ProtoMessage() {}
 
 func (x *VerifyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[94]
+	mi := &file_fermata_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8083,7 +8121,7 @@ func (x *VerifyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyReport.ProtoReflect.Descriptor instead.
 func (*VerifyReport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{94}
+	return file_fermata_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *VerifyReport) GetCheckpointId() string {
@@ -8139,7 +8177,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8151,7 +8189,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[95]
+	mi := &file_fermata_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8164,7 +8202,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{95}
+	return file_fermata_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Damage) GetObject() string {
@@ -8230,7 +8268,7 @@ type NodeInfo struct {
 
 func (x *NodeInfo) Reset() {
 	*x = NodeInfo{}
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8242,7 +8280,7 @@ func (x *NodeInfo) String() string {
 func (*NodeInfo) ProtoMessage() {}
 
 func (x *NodeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[96]
+	mi := &file_fermata_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8255,7 +8293,7 @@ func (x *NodeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInfo.ProtoReflect.Descriptor instead.
 func (*NodeInfo) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{96}
+	return file_fermata_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *NodeInfo) GetName() string {
@@ -8494,7 +8532,7 @@ type KernelNetwork struct {
 
 func (x *KernelNetwork) Reset() {
 	*x = KernelNetwork{}
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8506,7 +8544,7 @@ func (x *KernelNetwork) String() string {
 func (*KernelNetwork) ProtoMessage() {}
 
 func (x *KernelNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[97]
+	mi := &file_fermata_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8519,7 +8557,7 @@ func (x *KernelNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KernelNetwork.ProtoReflect.Descriptor instead.
 func (*KernelNetwork) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{97}
+	return file_fermata_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *KernelNetwork) GetAddress() string {
@@ -8556,7 +8594,7 @@ type QEMUSupport struct {
 
 func (x *QEMUSupport) Reset() {
 	*x = QEMUSupport{}
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8568,7 +8606,7 @@ func (x *QEMUSupport) String() string {
 func (*QEMUSupport) ProtoMessage() {}
 
 func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[98]
+	mi := &file_fermata_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8581,7 +8619,7 @@ func (x *QEMUSupport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QEMUSupport.ProtoReflect.Descriptor instead.
 func (*QEMUSupport) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{98}
+	return file_fermata_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *QEMUSupport) GetMachineTypes() []string {
@@ -8626,7 +8664,7 @@ type Processor struct {
 
 func (x *Processor) Reset() {
 	*x = Processor{}
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8638,7 +8676,7 @@ func (x *Processor) String() string {
 func (*Processor) ProtoMessage() {}
 
 func (x *Processor) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[99]
+	mi := &file_fermata_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8651,7 +8689,7 @@ func (x *Processor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Processor.ProtoReflect.Descriptor instead.
 func (*Processor) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{99}
+	return file_fermata_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Processor) GetAccel() string {
@@ -8701,7 +8739,7 @@ type ProcessorModel struct {
 
 func (x *ProcessorModel) Reset() {
 	*x = ProcessorModel{}
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8713,7 +8751,7 @@ func (x *ProcessorModel) String() string {
 func (*ProcessorModel) ProtoMessage() {}
 
 func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[100]
+	mi := &file_fermata_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8726,7 +8764,7 @@ func (x *ProcessorModel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProcessorModel.ProtoReflect.Descriptor instead.
 func (*ProcessorModel) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{100}
+	return file_fermata_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ProcessorModel) GetName() string {
@@ -8763,7 +8801,7 @@ type Uplink struct {
 
 func (x *Uplink) Reset() {
 	*x = Uplink{}
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8775,7 +8813,7 @@ func (x *Uplink) String() string {
 func (*Uplink) ProtoMessage() {}
 
 func (x *Uplink) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[101]
+	mi := &file_fermata_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8788,7 +8826,7 @@ func (x *Uplink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Uplink.ProtoReflect.Descriptor instead.
 func (*Uplink) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{101}
+	return file_fermata_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Uplink) GetNetwork() string {
@@ -8836,7 +8874,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8848,7 +8886,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[102]
+	mi := &file_fermata_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8861,7 +8899,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{102}
+	return file_fermata_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *Gateway) GetNetwork() string {
@@ -8933,7 +8971,7 @@ type GatewayHost struct {
 
 func (x *GatewayHost) Reset() {
 	*x = GatewayHost{}
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8945,7 +8983,7 @@ func (x *GatewayHost) String() string {
 func (*GatewayHost) ProtoMessage() {}
 
 func (x *GatewayHost) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[103]
+	mi := &file_fermata_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8958,7 +8996,7 @@ func (x *GatewayHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayHost.ProtoReflect.Descriptor instead.
 func (*GatewayHost) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{103}
+	return file_fermata_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *GatewayHost) GetGuest() string {
@@ -9001,7 +9039,7 @@ type GatewayForward struct {
 
 func (x *GatewayForward) Reset() {
 	*x = GatewayForward{}
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9013,7 +9051,7 @@ func (x *GatewayForward) String() string {
 func (*GatewayForward) ProtoMessage() {}
 
 func (x *GatewayForward) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[104]
+	mi := &file_fermata_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9026,7 +9064,7 @@ func (x *GatewayForward) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewayForward.ProtoReflect.Descriptor instead.
 func (*GatewayForward) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{104}
+	return file_fermata_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *GatewayForward) GetGuest() string {
@@ -9066,7 +9104,7 @@ type UplinkStatus struct {
 
 func (x *UplinkStatus) Reset() {
 	*x = UplinkStatus{}
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9078,7 +9116,7 @@ func (x *UplinkStatus) String() string {
 func (*UplinkStatus) ProtoMessage() {}
 
 func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[105]
+	mi := &file_fermata_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9091,7 +9129,7 @@ func (x *UplinkStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UplinkStatus.ProtoReflect.Descriptor instead.
 func (*UplinkStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{105}
+	return file_fermata_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *UplinkStatus) GetCluster() string {
@@ -9160,7 +9198,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9172,7 +9210,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[106]
+	mi := &file_fermata_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9185,7 +9223,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{106}
+	return file_fermata_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *LeaveRequest) GetNode() string {
@@ -9211,7 +9249,7 @@ type ReturnRequest struct {
 
 func (x *ReturnRequest) Reset() {
 	*x = ReturnRequest{}
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9223,7 +9261,7 @@ func (x *ReturnRequest) String() string {
 func (*ReturnRequest) ProtoMessage() {}
 
 func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[107]
+	mi := &file_fermata_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9236,7 +9274,7 @@ func (x *ReturnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnRequest.ProtoReflect.Descriptor instead.
 func (*ReturnRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{107}
+	return file_fermata_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ReturnRequest) GetNode() string {
@@ -9255,7 +9293,7 @@ type ReturnReply struct {
 
 func (x *ReturnReply) Reset() {
 	*x = ReturnReply{}
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9267,7 +9305,7 @@ func (x *ReturnReply) String() string {
 func (*ReturnReply) ProtoMessage() {}
 
 func (x *ReturnReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[108]
+	mi := &file_fermata_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9280,7 +9318,7 @@ func (x *ReturnReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReturnReply.ProtoReflect.Descriptor instead.
 func (*ReturnReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{108}
+	return file_fermata_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ReturnReply) GetCordon() string {
@@ -9303,7 +9341,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9315,7 +9353,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[109]
+	mi := &file_fermata_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9328,7 +9366,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{109}
+	return file_fermata_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *RegisterRequest) GetNode() *NodeInfo {
@@ -9370,7 +9408,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9382,7 +9420,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[110]
+	mi := &file_fermata_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9395,7 +9433,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{110}
+	return file_fermata_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *RegisterReply) GetLeaseTtlMs() uint64 {
@@ -9453,7 +9491,7 @@ type SupersededIncarnation struct {
 
 func (x *SupersededIncarnation) Reset() {
 	*x = SupersededIncarnation{}
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9465,7 +9503,7 @@ func (x *SupersededIncarnation) String() string {
 func (*SupersededIncarnation) ProtoMessage() {}
 
 func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[111]
+	mi := &file_fermata_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9478,7 +9516,7 @@ func (x *SupersededIncarnation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SupersededIncarnation.ProtoReflect.Descriptor instead.
 func (*SupersededIncarnation) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{111}
+	return file_fermata_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SupersededIncarnation) GetFence() *Fence {
@@ -9516,7 +9554,7 @@ type Fence struct {
 
 func (x *Fence) Reset() {
 	*x = Fence{}
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9528,7 +9566,7 @@ func (x *Fence) String() string {
 func (*Fence) ProtoMessage() {}
 
 func (x *Fence) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[112]
+	mi := &file_fermata_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9541,7 +9579,7 @@ func (x *Fence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fence.ProtoReflect.Descriptor instead.
 func (*Fence) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{112}
+	return file_fermata_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Fence) GetToken() uint64 {
@@ -9567,7 +9605,7 @@ type DescribeRequest struct {
 
 func (x *DescribeRequest) Reset() {
 	*x = DescribeRequest{}
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9579,7 +9617,7 @@ func (x *DescribeRequest) String() string {
 func (*DescribeRequest) ProtoMessage() {}
 
 func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[113]
+	mi := &file_fermata_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9592,7 +9630,7 @@ func (x *DescribeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{113}
+	return file_fermata_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *DescribeRequest) GetRoundOf() string {
@@ -9622,7 +9660,7 @@ type BeginFaultRequest struct {
 
 func (x *BeginFaultRequest) Reset() {
 	*x = BeginFaultRequest{}
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9634,7 +9672,7 @@ func (x *BeginFaultRequest) String() string {
 func (*BeginFaultRequest) ProtoMessage() {}
 
 func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[114]
+	mi := &file_fermata_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9647,7 +9685,7 @@ func (x *BeginFaultRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginFaultRequest.ProtoReflect.Descriptor instead.
 func (*BeginFaultRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{114}
+	return file_fermata_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *BeginFaultRequest) GetFence() *Fence {
@@ -9732,7 +9770,7 @@ type GuestCard struct {
 
 func (x *GuestCard) Reset() {
 	*x = GuestCard{}
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9744,7 +9782,7 @@ func (x *GuestCard) String() string {
 func (*GuestCard) ProtoMessage() {}
 
 func (x *GuestCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[115]
+	mi := &file_fermata_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9757,7 +9795,7 @@ func (x *GuestCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestCard.ProtoReflect.Descriptor instead.
 func (*GuestCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{115}
+	return file_fermata_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *GuestCard) GetGuest() string {
@@ -9801,7 +9839,7 @@ type FaultState struct {
 
 func (x *FaultState) Reset() {
 	*x = FaultState{}
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9813,7 +9851,7 @@ func (x *FaultState) String() string {
 func (*FaultState) ProtoMessage() {}
 
 func (x *FaultState) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[116]
+	mi := &file_fermata_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9826,7 +9864,7 @@ func (x *FaultState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FaultState.ProtoReflect.Descriptor instead.
 func (*FaultState) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{116}
+	return file_fermata_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *FaultState) GetId() string {
@@ -9910,7 +9948,7 @@ type ReadFaultsRequest struct {
 
 func (x *ReadFaultsRequest) Reset() {
 	*x = ReadFaultsRequest{}
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9922,7 +9960,7 @@ func (x *ReadFaultsRequest) String() string {
 func (*ReadFaultsRequest) ProtoMessage() {}
 
 func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[117]
+	mi := &file_fermata_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9935,7 +9973,7 @@ func (x *ReadFaultsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFaultsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{117}
+	return file_fermata_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ReadFaultsRequest) GetFence() *Fence {
@@ -9968,7 +10006,7 @@ type ReadFaultsReply struct {
 
 func (x *ReadFaultsReply) Reset() {
 	*x = ReadFaultsReply{}
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9980,7 +10018,7 @@ func (x *ReadFaultsReply) String() string {
 func (*ReadFaultsReply) ProtoMessage() {}
 
 func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[118]
+	mi := &file_fermata_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9993,7 +10031,7 @@ func (x *ReadFaultsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFaultsReply.ProtoReflect.Descriptor instead.
 func (*ReadFaultsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{118}
+	return file_fermata_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *ReadFaultsReply) GetFaults() []*FaultState {
@@ -10043,7 +10081,7 @@ type GuestSpec struct {
 
 func (x *GuestSpec) Reset() {
 	*x = GuestSpec{}
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10055,7 +10093,7 @@ func (x *GuestSpec) String() string {
 func (*GuestSpec) ProtoMessage() {}
 
 func (x *GuestSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[119]
+	mi := &file_fermata_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10068,7 +10106,7 @@ func (x *GuestSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestSpec.ProtoReflect.Descriptor instead.
 func (*GuestSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{119}
+	return file_fermata_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *GuestSpec) GetName() string {
@@ -10273,7 +10311,7 @@ type CloudInit struct {
 
 func (x *CloudInit) Reset() {
 	*x = CloudInit{}
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10285,7 +10323,7 @@ func (x *CloudInit) String() string {
 func (*CloudInit) ProtoMessage() {}
 
 func (x *CloudInit) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[120]
+	mi := &file_fermata_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10298,7 +10336,7 @@ func (x *CloudInit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CloudInit.ProtoReflect.Descriptor instead.
 func (*CloudInit) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{120}
+	return file_fermata_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *CloudInit) GetUser() string {
@@ -10342,7 +10380,7 @@ type Topology struct {
 
 func (x *Topology) Reset() {
 	*x = Topology{}
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10354,7 +10392,7 @@ func (x *Topology) String() string {
 func (*Topology) ProtoMessage() {}
 
 func (x *Topology) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[121]
+	mi := &file_fermata_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10367,7 +10405,7 @@ func (x *Topology) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Topology.ProtoReflect.Descriptor instead.
 func (*Topology) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{121}
+	return file_fermata_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *Topology) GetSockets() uint32 {
@@ -10410,7 +10448,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10422,7 +10460,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[122]
+	mi := &file_fermata_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10435,7 +10473,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{122}
+	return file_fermata_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *User) GetUid() uint32 {
@@ -10473,7 +10511,7 @@ type GuestHooks struct {
 
 func (x *GuestHooks) Reset() {
 	*x = GuestHooks{}
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10485,7 +10523,7 @@ func (x *GuestHooks) String() string {
 func (*GuestHooks) ProtoMessage() {}
 
 func (x *GuestHooks) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[123]
+	mi := &file_fermata_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10498,7 +10536,7 @@ func (x *GuestHooks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestHooks.ProtoReflect.Descriptor instead.
 func (*GuestHooks) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{123}
+	return file_fermata_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *GuestHooks) GetBefore() []string {
@@ -10547,7 +10585,7 @@ type MemoryRange struct {
 
 func (x *MemoryRange) Reset() {
 	*x = MemoryRange{}
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10559,7 +10597,7 @@ func (x *MemoryRange) String() string {
 func (*MemoryRange) ProtoMessage() {}
 
 func (x *MemoryRange) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[124]
+	mi := &file_fermata_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10572,7 +10610,7 @@ func (x *MemoryRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemoryRange.ProtoReflect.Descriptor instead.
 func (*MemoryRange) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{124}
+	return file_fermata_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *MemoryRange) GetStart() uint64 {
@@ -10625,7 +10663,7 @@ type DiskSpec struct {
 
 func (x *DiskSpec) Reset() {
 	*x = DiskSpec{}
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10637,7 +10675,7 @@ func (x *DiskSpec) String() string {
 func (*DiskSpec) ProtoMessage() {}
 
 func (x *DiskSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[125]
+	mi := &file_fermata_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10650,7 +10688,7 @@ func (x *DiskSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiskSpec.ProtoReflect.Descriptor instead.
 func (*DiskSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{125}
+	return file_fermata_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *DiskSpec) GetName() string {
@@ -10761,7 +10799,7 @@ type NICSpec struct {
 
 func (x *NICSpec) Reset() {
 	*x = NICSpec{}
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10773,7 +10811,7 @@ func (x *NICSpec) String() string {
 func (*NICSpec) ProtoMessage() {}
 
 func (x *NICSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[126]
+	mi := &file_fermata_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10786,7 +10824,7 @@ func (x *NICSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NICSpec.ProtoReflect.Descriptor instead.
 func (*NICSpec) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{126}
+	return file_fermata_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *NICSpec) GetName() string {
@@ -10853,7 +10891,7 @@ type Peer struct {
 
 func (x *Peer) Reset() {
 	*x = Peer{}
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10865,7 +10903,7 @@ func (x *Peer) String() string {
 func (*Peer) ProtoMessage() {}
 
 func (x *Peer) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[127]
+	mi := &file_fermata_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10878,7 +10916,7 @@ func (x *Peer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Peer.ProtoReflect.Descriptor instead.
 func (*Peer) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{127}
+	return file_fermata_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *Peer) GetNode() string {
@@ -10920,7 +10958,7 @@ type PeerCard struct {
 
 func (x *PeerCard) Reset() {
 	*x = PeerCard{}
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10932,7 +10970,7 @@ func (x *PeerCard) String() string {
 func (*PeerCard) ProtoMessage() {}
 
 func (x *PeerCard) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[128]
+	mi := &file_fermata_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10945,7 +10983,7 @@ func (x *PeerCard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerCard.ProtoReflect.Descriptor instead.
 func (*PeerCard) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{128}
+	return file_fermata_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *PeerCard) GetNetwork() string {
@@ -10995,7 +11033,7 @@ type CreateGuestsRequest struct {
 
 func (x *CreateGuestsRequest) Reset() {
 	*x = CreateGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11007,7 +11045,7 @@ func (x *CreateGuestsRequest) String() string {
 func (*CreateGuestsRequest) ProtoMessage() {}
 
 func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[129]
+	mi := &file_fermata_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11020,7 +11058,7 @@ func (x *CreateGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CreateGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{129}
+	return file_fermata_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *CreateGuestsRequest) GetFence() *Fence {
@@ -11157,7 +11195,7 @@ type CheckGuestsRequest struct {
 
 func (x *CheckGuestsRequest) Reset() {
 	*x = CheckGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11169,7 +11207,7 @@ func (x *CheckGuestsRequest) String() string {
 func (*CheckGuestsRequest) ProtoMessage() {}
 
 func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[130]
+	mi := &file_fermata_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11182,7 +11220,7 @@ func (x *CheckGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsRequest.ProtoReflect.Descriptor instead.
 func (*CheckGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{130}
+	return file_fermata_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *CheckGuestsRequest) GetCreate() *CreateGuestsRequest {
@@ -11217,7 +11255,7 @@ type CheckGuestsUpdate struct {
 
 func (x *CheckGuestsUpdate) Reset() {
 	*x = CheckGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11229,7 +11267,7 @@ func (x *CheckGuestsUpdate) String() string {
 func (*CheckGuestsUpdate) ProtoMessage() {}
 
 func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[131]
+	mi := &file_fermata_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11242,7 +11280,7 @@ func (x *CheckGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CheckGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{131}
+	return file_fermata_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *CheckGuestsUpdate) GetDoneBytes() uint64 {
@@ -11286,7 +11324,7 @@ type CreateGuestsUpdate struct {
 
 func (x *CreateGuestsUpdate) Reset() {
 	*x = CreateGuestsUpdate{}
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11298,7 +11336,7 @@ func (x *CreateGuestsUpdate) String() string {
 func (*CreateGuestsUpdate) ProtoMessage() {}
 
 func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[132]
+	mi := &file_fermata_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11311,7 +11349,7 @@ func (x *CreateGuestsUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateGuestsUpdate.ProtoReflect.Descriptor instead.
 func (*CreateGuestsUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{132}
+	return file_fermata_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *CreateGuestsUpdate) GetGuest() string {
@@ -11397,7 +11435,7 @@ type StorageUse struct {
 
 func (x *StorageUse) Reset() {
 	*x = StorageUse{}
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11409,7 +11447,7 @@ func (x *StorageUse) String() string {
 func (*StorageUse) ProtoMessage() {}
 
 func (x *StorageUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[133]
+	mi := &file_fermata_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11422,7 +11460,7 @@ func (x *StorageUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StorageUse.ProtoReflect.Descriptor instead.
 func (*StorageUse) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{133}
+	return file_fermata_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *StorageUse) GetDisk() string {
@@ -11456,7 +11494,7 @@ type StepClocksRequest struct {
 
 func (x *StepClocksRequest) Reset() {
 	*x = StepClocksRequest{}
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11468,7 +11506,7 @@ func (x *StepClocksRequest) String() string {
 func (*StepClocksRequest) ProtoMessage() {}
 
 func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[134]
+	mi := &file_fermata_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11481,7 +11519,7 @@ func (x *StepClocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksRequest.ProtoReflect.Descriptor instead.
 func (*StepClocksRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{134}
+	return file_fermata_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *StepClocksRequest) GetFence() *Fence {
@@ -11507,7 +11545,7 @@ type StepClocksReply struct {
 
 func (x *StepClocksReply) Reset() {
 	*x = StepClocksReply{}
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11519,7 +11557,7 @@ func (x *StepClocksReply) String() string {
 func (*StepClocksReply) ProtoMessage() {}
 
 func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[135]
+	mi := &file_fermata_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11532,7 +11570,7 @@ func (x *StepClocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepClocksReply.ProtoReflect.Descriptor instead.
 func (*StepClocksReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{135}
+	return file_fermata_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *StepClocksReply) GetFailed() []string {
@@ -11552,7 +11590,7 @@ type ReleaseGuestsRequest struct {
 
 func (x *ReleaseGuestsRequest) Reset() {
 	*x = ReleaseGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11564,7 +11602,7 @@ func (x *ReleaseGuestsRequest) String() string {
 func (*ReleaseGuestsRequest) ProtoMessage() {}
 
 func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[136]
+	mi := &file_fermata_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11577,7 +11615,7 @@ func (x *ReleaseGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{136}
+	return file_fermata_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *ReleaseGuestsRequest) GetFence() *Fence {
@@ -11603,7 +11641,7 @@ type ReleaseGuestsReply struct {
 
 func (x *ReleaseGuestsReply) Reset() {
 	*x = ReleaseGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11615,7 +11653,7 @@ func (x *ReleaseGuestsReply) String() string {
 func (*ReleaseGuestsReply) ProtoMessage() {}
 
 func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[137]
+	mi := &file_fermata_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11628,7 +11666,7 @@ func (x *ReleaseGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseGuestsReply.ProtoReflect.Descriptor instead.
 func (*ReleaseGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{137}
+	return file_fermata_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *ReleaseGuestsReply) GetGuests() []*GuestStatus {
@@ -11648,7 +11686,7 @@ type DestroyGuestsRequest struct {
 
 func (x *DestroyGuestsRequest) Reset() {
 	*x = DestroyGuestsRequest{}
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11660,7 +11698,7 @@ func (x *DestroyGuestsRequest) String() string {
 func (*DestroyGuestsRequest) ProtoMessage() {}
 
 func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[138]
+	mi := &file_fermata_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11673,7 +11711,7 @@ func (x *DestroyGuestsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsRequest.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{138}
+	return file_fermata_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *DestroyGuestsRequest) GetFence() *Fence {
@@ -11698,7 +11736,7 @@ type DestroyGuestsReply struct {
 
 func (x *DestroyGuestsReply) Reset() {
 	*x = DestroyGuestsReply{}
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11710,7 +11748,7 @@ func (x *DestroyGuestsReply) String() string {
 func (*DestroyGuestsReply) ProtoMessage() {}
 
 func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[139]
+	mi := &file_fermata_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11723,7 +11761,7 @@ func (x *DestroyGuestsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DestroyGuestsReply.ProtoReflect.Descriptor instead.
 func (*DestroyGuestsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{139}
+	return file_fermata_proto_rawDescGZIP(), []int{140}
 }
 
 // Round identifies a round. Calls with the same cluster and epoch are idempotent.
@@ -11738,7 +11776,7 @@ type Round struct {
 
 func (x *Round) Reset() {
 	*x = Round{}
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11750,7 +11788,7 @@ func (x *Round) String() string {
 func (*Round) ProtoMessage() {}
 
 func (x *Round) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[140]
+	mi := &file_fermata_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11763,7 +11801,7 @@ func (x *Round) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Round.ProtoReflect.Descriptor instead.
 func (*Round) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{140}
+	return file_fermata_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *Round) GetFence() *Fence {
@@ -11818,7 +11856,7 @@ type PrepareRoundRequest struct {
 
 func (x *PrepareRoundRequest) Reset() {
 	*x = PrepareRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11830,7 +11868,7 @@ func (x *PrepareRoundRequest) String() string {
 func (*PrepareRoundRequest) ProtoMessage() {}
 
 func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[141]
+	mi := &file_fermata_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11843,7 +11881,7 @@ func (x *PrepareRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{141}
+	return file_fermata_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *PrepareRoundRequest) GetRound() *Round {
@@ -11969,7 +12007,7 @@ type PrepareRoundReply struct {
 
 func (x *PrepareRoundReply) Reset() {
 	*x = PrepareRoundReply{}
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11981,7 +12019,7 @@ func (x *PrepareRoundReply) String() string {
 func (*PrepareRoundReply) ProtoMessage() {}
 
 func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[142]
+	mi := &file_fermata_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11994,7 +12032,7 @@ func (x *PrepareRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRoundReply.ProtoReflect.Descriptor instead.
 func (*PrepareRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{142}
+	return file_fermata_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *PrepareRoundReply) GetPreparing() bool {
@@ -12031,7 +12069,7 @@ type CutRoundRequest struct {
 
 func (x *CutRoundRequest) Reset() {
 	*x = CutRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12043,7 +12081,7 @@ func (x *CutRoundRequest) String() string {
 func (*CutRoundRequest) ProtoMessage() {}
 
 func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[143]
+	mi := &file_fermata_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12056,7 +12094,7 @@ func (x *CutRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundRequest.ProtoReflect.Descriptor instead.
 func (*CutRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{143}
+	return file_fermata_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *CutRoundRequest) GetRound() *Round {
@@ -12088,7 +12126,7 @@ type CutRoundReply struct {
 
 func (x *CutRoundReply) Reset() {
 	*x = CutRoundReply{}
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12100,7 +12138,7 @@ func (x *CutRoundReply) String() string {
 func (*CutRoundReply) ProtoMessage() {}
 
 func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[144]
+	mi := &file_fermata_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12113,7 +12151,7 @@ func (x *CutRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutRoundReply.ProtoReflect.Descriptor instead.
 func (*CutRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{144}
+	return file_fermata_proto_rawDescGZIP(), []int{145}
 }
 
 type PersistRoundRequest struct {
@@ -12125,7 +12163,7 @@ type PersistRoundRequest struct {
 
 func (x *PersistRoundRequest) Reset() {
 	*x = PersistRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12137,7 +12175,7 @@ func (x *PersistRoundRequest) String() string {
 func (*PersistRoundRequest) ProtoMessage() {}
 
 func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[145]
+	mi := &file_fermata_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12150,7 +12188,7 @@ func (x *PersistRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundRequest.ProtoReflect.Descriptor instead.
 func (*PersistRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{145}
+	return file_fermata_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *PersistRoundRequest) GetRound() *Round {
@@ -12171,7 +12209,7 @@ type PersistRoundUpdate struct {
 
 func (x *PersistRoundUpdate) Reset() {
 	*x = PersistRoundUpdate{}
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12183,7 +12221,7 @@ func (x *PersistRoundUpdate) String() string {
 func (*PersistRoundUpdate) ProtoMessage() {}
 
 func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[146]
+	mi := &file_fermata_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12196,7 +12234,7 @@ func (x *PersistRoundUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistRoundUpdate.ProtoReflect.Descriptor instead.
 func (*PersistRoundUpdate) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{146}
+	return file_fermata_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *PersistRoundUpdate) GetDoneBytes() uint64 {
@@ -12244,7 +12282,7 @@ type NodeImage struct {
 
 func (x *NodeImage) Reset() {
 	*x = NodeImage{}
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12256,7 +12294,7 @@ func (x *NodeImage) String() string {
 func (*NodeImage) ProtoMessage() {}
 
 func (x *NodeImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[147]
+	mi := &file_fermata_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12269,7 +12307,7 @@ func (x *NodeImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeImage.ProtoReflect.Descriptor instead.
 func (*NodeImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{147}
+	return file_fermata_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *NodeImage) GetNode() string {
@@ -12373,7 +12411,7 @@ type GuestImage struct {
 
 func (x *GuestImage) Reset() {
 	*x = GuestImage{}
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12385,7 +12423,7 @@ func (x *GuestImage) String() string {
 func (*GuestImage) ProtoMessage() {}
 
 func (x *GuestImage) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[148]
+	mi := &file_fermata_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12398,7 +12436,7 @@ func (x *GuestImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestImage.ProtoReflect.Descriptor instead.
 func (*GuestImage) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{148}
+	return file_fermata_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *GuestImage) GetGuest() string {
@@ -12478,7 +12516,7 @@ type BaseFile struct {
 
 func (x *BaseFile) Reset() {
 	*x = BaseFile{}
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12490,7 +12528,7 @@ func (x *BaseFile) String() string {
 func (*BaseFile) ProtoMessage() {}
 
 func (x *BaseFile) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[149]
+	mi := &file_fermata_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12503,7 +12541,7 @@ func (x *BaseFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFile.ProtoReflect.Descriptor instead.
 func (*BaseFile) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{149}
+	return file_fermata_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *BaseFile) GetDisk() string {
@@ -12556,7 +12594,7 @@ type ImageObject struct {
 
 func (x *ImageObject) Reset() {
 	*x = ImageObject{}
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12568,7 +12606,7 @@ func (x *ImageObject) String() string {
 func (*ImageObject) ProtoMessage() {}
 
 func (x *ImageObject) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[150]
+	mi := &file_fermata_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12581,7 +12619,7 @@ func (x *ImageObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageObject.ProtoReflect.Descriptor instead.
 func (*ImageObject) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{150}
+	return file_fermata_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *ImageObject) GetKind() string {
@@ -12636,7 +12674,7 @@ type FinishRoundRequest struct {
 
 func (x *FinishRoundRequest) Reset() {
 	*x = FinishRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[151]
+	mi := &file_fermata_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12648,7 +12686,7 @@ func (x *FinishRoundRequest) String() string {
 func (*FinishRoundRequest) ProtoMessage() {}
 
 func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[151]
+	mi := &file_fermata_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12661,7 +12699,7 @@ func (x *FinishRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundRequest.ProtoReflect.Descriptor instead.
 func (*FinishRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{151}
+	return file_fermata_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *FinishRoundRequest) GetRound() *Round {
@@ -12686,7 +12724,7 @@ type FinishRoundReply struct {
 
 func (x *FinishRoundReply) Reset() {
 	*x = FinishRoundReply{}
-	mi := &file_fermata_proto_msgTypes[152]
+	mi := &file_fermata_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12698,7 +12736,7 @@ func (x *FinishRoundReply) String() string {
 func (*FinishRoundReply) ProtoMessage() {}
 
 func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[152]
+	mi := &file_fermata_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12711,7 +12749,7 @@ func (x *FinishRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRoundReply.ProtoReflect.Descriptor instead.
 func (*FinishRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{152}
+	return file_fermata_proto_rawDescGZIP(), []int{153}
 }
 
 type StayRoundRequest struct {
@@ -12727,7 +12765,7 @@ type StayRoundRequest struct {
 
 func (x *StayRoundRequest) Reset() {
 	*x = StayRoundRequest{}
-	mi := &file_fermata_proto_msgTypes[153]
+	mi := &file_fermata_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12739,7 +12777,7 @@ func (x *StayRoundRequest) String() string {
 func (*StayRoundRequest) ProtoMessage() {}
 
 func (x *StayRoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[153]
+	mi := &file_fermata_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12752,7 +12790,7 @@ func (x *StayRoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StayRoundRequest.ProtoReflect.Descriptor instead.
 func (*StayRoundRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{153}
+	return file_fermata_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *StayRoundRequest) GetRound() *Round {
@@ -12788,7 +12826,7 @@ type StayRoundReply struct {
 
 func (x *StayRoundReply) Reset() {
 	*x = StayRoundReply{}
-	mi := &file_fermata_proto_msgTypes[154]
+	mi := &file_fermata_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12800,7 +12838,7 @@ func (x *StayRoundReply) String() string {
 func (*StayRoundReply) ProtoMessage() {}
 
 func (x *StayRoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[154]
+	mi := &file_fermata_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12813,7 +12851,7 @@ func (x *StayRoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StayRoundReply.ProtoReflect.Descriptor instead.
 func (*StayRoundReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{154}
+	return file_fermata_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *StayRoundReply) GetPaused() bool {
@@ -12846,7 +12884,7 @@ type DrainCheckpointRequest struct {
 
 func (x *DrainCheckpointRequest) Reset() {
 	*x = DrainCheckpointRequest{}
-	mi := &file_fermata_proto_msgTypes[155]
+	mi := &file_fermata_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12858,7 +12896,7 @@ func (x *DrainCheckpointRequest) String() string {
 func (*DrainCheckpointRequest) ProtoMessage() {}
 
 func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[155]
+	mi := &file_fermata_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12871,7 +12909,7 @@ func (x *DrainCheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainCheckpointRequest.ProtoReflect.Descriptor instead.
 func (*DrainCheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{155}
+	return file_fermata_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *DrainCheckpointRequest) GetCluster() string {
@@ -12899,7 +12937,7 @@ type TierStatus struct {
 
 func (x *TierStatus) Reset() {
 	*x = TierStatus{}
-	mi := &file_fermata_proto_msgTypes[156]
+	mi := &file_fermata_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12911,7 +12949,7 @@ func (x *TierStatus) String() string {
 func (*TierStatus) ProtoMessage() {}
 
 func (x *TierStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[156]
+	mi := &file_fermata_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12924,7 +12962,7 @@ func (x *TierStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierStatus.ProtoReflect.Descriptor instead.
 func (*TierStatus) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{156}
+	return file_fermata_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *TierStatus) GetNewestId() string {
@@ -13005,7 +13043,7 @@ type NodeTier struct {
 
 func (x *NodeTier) Reset() {
 	*x = NodeTier{}
-	mi := &file_fermata_proto_msgTypes[157]
+	mi := &file_fermata_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13017,7 +13055,7 @@ func (x *NodeTier) String() string {
 func (*NodeTier) ProtoMessage() {}
 
 func (x *NodeTier) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[157]
+	mi := &file_fermata_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13030,7 +13068,7 @@ func (x *NodeTier) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTier.ProtoReflect.Descriptor instead.
 func (*NodeTier) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{157}
+	return file_fermata_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *NodeTier) GetDir() string {
@@ -13087,7 +13125,7 @@ type TierKeep struct {
 
 func (x *TierKeep) Reset() {
 	*x = TierKeep{}
-	mi := &file_fermata_proto_msgTypes[158]
+	mi := &file_fermata_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13099,7 +13137,7 @@ func (x *TierKeep) String() string {
 func (*TierKeep) ProtoMessage() {}
 
 func (x *TierKeep) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[158]
+	mi := &file_fermata_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13112,7 +13150,7 @@ func (x *TierKeep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierKeep.ProtoReflect.Descriptor instead.
 func (*TierKeep) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{158}
+	return file_fermata_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *TierKeep) GetCluster() string {
@@ -13150,7 +13188,7 @@ type TransientRound struct {
 
 func (x *TransientRound) Reset() {
 	*x = TransientRound{}
-	mi := &file_fermata_proto_msgTypes[159]
+	mi := &file_fermata_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13162,7 +13200,7 @@ func (x *TransientRound) String() string {
 func (*TransientRound) ProtoMessage() {}
 
 func (x *TransientRound) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[159]
+	mi := &file_fermata_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13175,7 +13213,7 @@ func (x *TransientRound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientRound.ProtoReflect.Descriptor instead.
 func (*TransientRound) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{159}
+	return file_fermata_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *TransientRound) GetBegunUnixNs() int64 {
@@ -13225,7 +13263,7 @@ type TransientID struct {
 
 func (x *TransientID) Reset() {
 	*x = TransientID{}
-	mi := &file_fermata_proto_msgTypes[160]
+	mi := &file_fermata_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13237,7 +13275,7 @@ func (x *TransientID) String() string {
 func (*TransientID) ProtoMessage() {}
 
 func (x *TransientID) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[160]
+	mi := &file_fermata_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13250,7 +13288,7 @@ func (x *TransientID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransientID.ProtoReflect.Descriptor instead.
 func (*TransientID) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{160}
+	return file_fermata_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *TransientID) GetCluster() string {
@@ -13284,7 +13322,7 @@ type TierHolder struct {
 
 func (x *TierHolder) Reset() {
 	*x = TierHolder{}
-	mi := &file_fermata_proto_msgTypes[161]
+	mi := &file_fermata_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13296,7 +13334,7 @@ func (x *TierHolder) String() string {
 func (*TierHolder) ProtoMessage() {}
 
 func (x *TierHolder) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[161]
+	mi := &file_fermata_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13309,7 +13347,7 @@ func (x *TierHolder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierHolder.ProtoReflect.Descriptor instead.
 func (*TierHolder) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{161}
+	return file_fermata_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *TierHolder) GetNode() string {
@@ -13339,7 +13377,7 @@ type TierPart struct {
 
 func (x *TierPart) Reset() {
 	*x = TierPart{}
-	mi := &file_fermata_proto_msgTypes[162]
+	mi := &file_fermata_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13351,7 +13389,7 @@ func (x *TierPart) String() string {
 func (*TierPart) ProtoMessage() {}
 
 func (x *TierPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[162]
+	mi := &file_fermata_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13364,7 +13402,7 @@ func (x *TierPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPart.ProtoReflect.Descriptor instead.
 func (*TierPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{162}
+	return file_fermata_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *TierPart) GetId() *TransientID {
@@ -13406,7 +13444,7 @@ type TierPack struct {
 
 func (x *TierPack) Reset() {
 	*x = TierPack{}
-	mi := &file_fermata_proto_msgTypes[163]
+	mi := &file_fermata_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13418,7 +13456,7 @@ func (x *TierPack) String() string {
 func (*TierPack) ProtoMessage() {}
 
 func (x *TierPack) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[163]
+	mi := &file_fermata_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13431,7 +13469,7 @@ func (x *TierPack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierPack.ProtoReflect.Descriptor instead.
 func (*TierPack) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{163}
+	return file_fermata_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *TierPack) GetId() []byte {
@@ -13464,7 +13502,7 @@ type ListPartsReply struct {
 
 func (x *ListPartsReply) Reset() {
 	*x = ListPartsReply{}
-	mi := &file_fermata_proto_msgTypes[164]
+	mi := &file_fermata_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13476,7 +13514,7 @@ func (x *ListPartsReply) String() string {
 func (*ListPartsReply) ProtoMessage() {}
 
 func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[164]
+	mi := &file_fermata_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13489,7 +13527,7 @@ func (x *ListPartsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPartsReply.ProtoReflect.Descriptor instead.
 func (*ListPartsReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{164}
+	return file_fermata_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *ListPartsReply) GetParts() []*ListedPart {
@@ -13509,7 +13547,7 @@ type ListedPart struct {
 
 func (x *ListedPart) Reset() {
 	*x = ListedPart{}
-	mi := &file_fermata_proto_msgTypes[165]
+	mi := &file_fermata_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13521,7 +13559,7 @@ func (x *ListedPart) String() string {
 func (*ListedPart) ProtoMessage() {}
 
 func (x *ListedPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[165]
+	mi := &file_fermata_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13534,7 +13572,7 @@ func (x *ListedPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedPart.ProtoReflect.Descriptor instead.
 func (*ListedPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{165}
+	return file_fermata_proto_rawDescGZIP(), []int{166}
 }
 
 func (x *ListedPart) GetPart() *TierPart {
@@ -13562,7 +13600,7 @@ type HeldPart struct {
 
 func (x *HeldPart) Reset() {
 	*x = HeldPart{}
-	mi := &file_fermata_proto_msgTypes[166]
+	mi := &file_fermata_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13574,7 +13612,7 @@ func (x *HeldPart) String() string {
 func (*HeldPart) ProtoMessage() {}
 
 func (x *HeldPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[166]
+	mi := &file_fermata_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13587,7 +13625,7 @@ func (x *HeldPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldPart.ProtoReflect.Descriptor instead.
 func (*HeldPart) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{166}
+	return file_fermata_proto_rawDescGZIP(), []int{167}
 }
 
 func (x *HeldPart) GetPart() *TierPart {
@@ -13613,7 +13651,7 @@ type StagePartsRequest struct {
 
 func (x *StagePartsRequest) Reset() {
 	*x = StagePartsRequest{}
-	mi := &file_fermata_proto_msgTypes[167]
+	mi := &file_fermata_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13625,7 +13663,7 @@ func (x *StagePartsRequest) String() string {
 func (*StagePartsRequest) ProtoMessage() {}
 
 func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[167]
+	mi := &file_fermata_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13638,7 +13676,7 @@ func (x *StagePartsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StagePartsRequest.ProtoReflect.Descriptor instead.
 func (*StagePartsRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{167}
+	return file_fermata_proto_rawDescGZIP(), []int{168}
 }
 
 func (x *StagePartsRequest) GetParts() []*HeldPart {
@@ -13659,7 +13697,7 @@ type DrainPartRequest struct {
 
 func (x *DrainPartRequest) Reset() {
 	*x = DrainPartRequest{}
-	mi := &file_fermata_proto_msgTypes[168]
+	mi := &file_fermata_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13671,7 +13709,7 @@ func (x *DrainPartRequest) String() string {
 func (*DrainPartRequest) ProtoMessage() {}
 
 func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[168]
+	mi := &file_fermata_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13684,7 +13722,7 @@ func (x *DrainPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainPartRequest.ProtoReflect.Descriptor instead.
 func (*DrainPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{168}
+	return file_fermata_proto_rawDescGZIP(), []int{169}
 }
 
 func (x *DrainPartRequest) GetPart() *HeldPart {
@@ -13716,7 +13754,7 @@ type TrimTierReply struct {
 
 func (x *TrimTierReply) Reset() {
 	*x = TrimTierReply{}
-	mi := &file_fermata_proto_msgTypes[169]
+	mi := &file_fermata_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13728,7 +13766,7 @@ func (x *TrimTierReply) String() string {
 func (*TrimTierReply) ProtoMessage() {}
 
 func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[169]
+	mi := &file_fermata_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13741,7 +13779,7 @@ func (x *TrimTierReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrimTierReply.ProtoReflect.Descriptor instead.
 func (*TrimTierReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{169}
+	return file_fermata_proto_rawDescGZIP(), []int{170}
 }
 
 type KeepPartRequest struct {
@@ -13755,7 +13793,7 @@ type KeepPartRequest struct {
 
 func (x *KeepPartRequest) Reset() {
 	*x = KeepPartRequest{}
-	mi := &file_fermata_proto_msgTypes[170]
+	mi := &file_fermata_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13767,7 +13805,7 @@ func (x *KeepPartRequest) String() string {
 func (*KeepPartRequest) ProtoMessage() {}
 
 func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[170]
+	mi := &file_fermata_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13780,7 +13818,7 @@ func (x *KeepPartRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartRequest.ProtoReflect.Descriptor instead.
 func (*KeepPartRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{170}
+	return file_fermata_proto_rawDescGZIP(), []int{171}
 }
 
 func (x *KeepPartRequest) GetPart() *TierPart {
@@ -13815,7 +13853,7 @@ type KeepPartReply struct {
 
 func (x *KeepPartReply) Reset() {
 	*x = KeepPartReply{}
-	mi := &file_fermata_proto_msgTypes[171]
+	mi := &file_fermata_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13827,7 +13865,7 @@ func (x *KeepPartReply) String() string {
 func (*KeepPartReply) ProtoMessage() {}
 
 func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[171]
+	mi := &file_fermata_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13840,7 +13878,7 @@ func (x *KeepPartReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPartReply.ProtoReflect.Descriptor instead.
 func (*KeepPartReply) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{171}
+	return file_fermata_proto_rawDescGZIP(), []int{172}
 }
 
 func (x *KeepPartReply) GetMissing() [][]byte {
@@ -13867,7 +13905,7 @@ type PackChunk struct {
 
 func (x *PackChunk) Reset() {
 	*x = PackChunk{}
-	mi := &file_fermata_proto_msgTypes[172]
+	mi := &file_fermata_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13879,7 +13917,7 @@ func (x *PackChunk) String() string {
 func (*PackChunk) ProtoMessage() {}
 
 func (x *PackChunk) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[172]
+	mi := &file_fermata_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13892,7 +13930,7 @@ func (x *PackChunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PackChunk.ProtoReflect.Descriptor instead.
 func (*PackChunk) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{172}
+	return file_fermata_proto_rawDescGZIP(), []int{173}
 }
 
 func (x *PackChunk) GetPack() []byte {
@@ -13919,7 +13957,7 @@ type LookAheadRequest struct {
 
 func (x *LookAheadRequest) Reset() {
 	*x = LookAheadRequest{}
-	mi := &file_fermata_proto_msgTypes[173]
+	mi := &file_fermata_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13931,7 +13969,7 @@ func (x *LookAheadRequest) String() string {
 func (*LookAheadRequest) ProtoMessage() {}
 
 func (x *LookAheadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[173]
+	mi := &file_fermata_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13944,7 +13982,7 @@ func (x *LookAheadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookAheadRequest.ProtoReflect.Descriptor instead.
 func (*LookAheadRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{173}
+	return file_fermata_proto_rawDescGZIP(), []int{174}
 }
 
 func (x *LookAheadRequest) GetCluster() string {
@@ -13972,7 +14010,7 @@ type StoreAheadRequest struct {
 
 func (x *StoreAheadRequest) Reset() {
 	*x = StoreAheadRequest{}
-	mi := &file_fermata_proto_msgTypes[174]
+	mi := &file_fermata_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13984,7 +14022,7 @@ func (x *StoreAheadRequest) String() string {
 func (*StoreAheadRequest) ProtoMessage() {}
 
 func (x *StoreAheadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[174]
+	mi := &file_fermata_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13997,7 +14035,7 @@ func (x *StoreAheadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreAheadRequest.ProtoReflect.Descriptor instead.
 func (*StoreAheadRequest) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{174}
+	return file_fermata_proto_rawDescGZIP(), []int{175}
 }
 
 func (x *StoreAheadRequest) GetCluster() string {
@@ -14030,7 +14068,7 @@ type Backlog struct {
 
 func (x *Backlog) Reset() {
 	*x = Backlog{}
-	mi := &file_fermata_proto_msgTypes[175]
+	mi := &file_fermata_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14042,7 +14080,7 @@ func (x *Backlog) String() string {
 func (*Backlog) ProtoMessage() {}
 
 func (x *Backlog) ProtoReflect() protoreflect.Message {
-	mi := &file_fermata_proto_msgTypes[175]
+	mi := &file_fermata_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14055,7 +14093,7 @@ func (x *Backlog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
 func (*Backlog) Descriptor() ([]byte, []int) {
-	return file_fermata_proto_rawDescGZIP(), []int{175}
+	return file_fermata_proto_rawDescGZIP(), []int{176}
 }
 
 func (x *Backlog) GetBytes() uint64 {
@@ -14383,23 +14421,24 @@ const file_fermata_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04wait\x18\x02 \x01(\bR\x04wait\"(\n" +
 	"\x16CancelOperationRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xbb\x01\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xb6\x01\n" +
 	"\x0eConsoleRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05guest\x18\x02 \x01(\tR\x05guest\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x16\n" +
 	"\x06follow\x18\x04 \x01(\bR\x06follow\x12\x12\n" +
 	"\x04tail\x18\x05 \x01(\rR\x04tail\x12\x14\n" +
-	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\x12\x1f\n" +
-	"\vreplaced_on\x18\a \x01(\tR\n" +
-	"replacedOn\"p\n" +
+	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\x12\x14\n" +
+	"\x05saved\x18\b \x01(\bR\x05savedJ\x04\b\a\x10\b\"{\n" +
 	"\fConsoleChunk\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x03 \x01(\bR\n" +
-	"incomplete\x12\x14\n" +
-	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\"C\n" +
+	"incomplete\x12\x19\n" +
+	"\bsaved_in\x18\x05 \x01(\x04R\asavedInJ\x04\b\x04\x10\x05\"@\n" +
+	"\fSavedConsole\x120\n" +
+	"\x06pieces\x18\x01 \x03(\v2\x18.fermata.v1.ConsoleChunkR\x06pieces\"C\n" +
 	"\x11ScreenshotRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x14\n" +
 	"\x05guest\x18\x02 \x01(\tR\x05guest\"#\n" +
@@ -14539,7 +14578,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\arestart\x18\f \x01(\v2\x19.fermata.v1.RestartReportH\x00R\arestart\x122\n" +
 	"\x06verify\x18\r \x01(\v2\x18.fermata.v1.VerifyReportH\x00R\x06verify\x12/\n" +
 	"\x05drain\x18\x0e \x01(\v2\x17.fermata.v1.DrainReportH\x00R\x05drainB\b\n" +
-	"\x06result\"\xf7\x05\n" +
+	"\x06result\"\xd7\x05\n" +
 	"\aCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x18.fermata.v1.ClusterStateR\x05state\x12\x14\n" +
@@ -14559,8 +14598,7 @@ const file_fermata_proto_rawDesc = "" +
 	"\x04tier\x18\x0f \x01(\v2\x16.fermata.v1.TierStatusR\x04tier\x12\x1d\n" +
 	"\n" +
 	"waits_with\x18\x10 \x01(\tR\twaitsWith\x12+\n" +
-	"\x11incarnation_epoch\x18\x11 \x01(\x04R\x10incarnationEpoch\x12$\n" +
-	"\x0esaved_in_epoch\x18\x12 \x01(\x04R\fsavedInEpoch\"\xfa\x04\n" +
+	"\x11incarnation_epoch\x18\x11 \x01(\x04R\x10incarnationEpochJ\x04\b\x12\x10\x13\"\xfa\x04\n" +
 	"\vGuestStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12,\n" +
@@ -15455,7 +15493,7 @@ func file_fermata_proto_rawDescGZIP() []byte {
 }
 
 var file_fermata_proto_enumTypes = make([]protoimpl.EnumInfo, 10)
-var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 187)
+var file_fermata_proto_msgTypes = make([]protoimpl.MessageInfo, 188)
 var file_fermata_proto_goTypes = []any{
 	(DiskLoading)(0),                // 0: fermata.v1.DiskLoading
 	(MemoryLoading)(0),              // 1: fermata.v1.MemoryLoading
@@ -15535,133 +15573,134 @@ var file_fermata_proto_goTypes = []any{
 	(*CancelOperationRequest)(nil),  // 75: fermata.v1.CancelOperationRequest
 	(*ConsoleRequest)(nil),          // 76: fermata.v1.ConsoleRequest
 	(*ConsoleChunk)(nil),            // 77: fermata.v1.ConsoleChunk
-	(*ScreenshotRequest)(nil),       // 78: fermata.v1.ScreenshotRequest
-	(*ScreenshotReply)(nil),         // 79: fermata.v1.ScreenshotReply
-	(*AttachRequest)(nil),           // 80: fermata.v1.AttachRequest
-	(*AttachTarget)(nil),            // 81: fermata.v1.AttachTarget
-	(*AttachReply)(nil),             // 82: fermata.v1.AttachReply
-	(*Fault)(nil),                   // 83: fermata.v1.Fault
-	(*Link)(nil),                    // 84: fermata.v1.Link
-	(*Injection)(nil),               // 85: fermata.v1.Injection
-	(*DiskWrite)(nil),               // 86: fermata.v1.DiskWrite
-	(*InjectRequest)(nil),           // 87: fermata.v1.InjectRequest
-	(*ListInjectionsRequest)(nil),   // 88: fermata.v1.ListInjectionsRequest
-	(*ClearInjectionsRequest)(nil),  // 89: fermata.v1.ClearInjectionsRequest
-	(*Injections)(nil),              // 90: fermata.v1.Injections
-	(*TraceRequest)(nil),            // 91: fermata.v1.TraceRequest
-	(*TraceChunk)(nil),              // 92: fermata.v1.TraceChunk
-	(*TracedFrame)(nil),             // 93: fermata.v1.TracedFrame
-	(*Event)(nil),                   // 94: fermata.v1.Event
-	(*Cluster)(nil),                 // 95: fermata.v1.Cluster
-	(*GuestStatus)(nil),             // 96: fermata.v1.GuestStatus
-	(*GuestResets)(nil),             // 97: fermata.v1.GuestResets
-	(*NICStatus)(nil),               // 98: fermata.v1.NICStatus
-	(*Checkpoint)(nil),              // 99: fermata.v1.Checkpoint
-	(*GuestReport)(nil),             // 100: fermata.v1.GuestReport
-	(*DiskReport)(nil),              // 101: fermata.v1.DiskReport
-	(*RestartReport)(nil),           // 102: fermata.v1.RestartReport
-	(*Assignment)(nil),              // 103: fermata.v1.Assignment
-	(*VerifyReport)(nil),            // 104: fermata.v1.VerifyReport
-	(*Damage)(nil),                  // 105: fermata.v1.Damage
-	(*NodeInfo)(nil),                // 106: fermata.v1.NodeInfo
-	(*KernelNetwork)(nil),           // 107: fermata.v1.KernelNetwork
-	(*QEMUSupport)(nil),             // 108: fermata.v1.QEMUSupport
-	(*Processor)(nil),               // 109: fermata.v1.Processor
-	(*ProcessorModel)(nil),          // 110: fermata.v1.ProcessorModel
-	(*Uplink)(nil),                  // 111: fermata.v1.Uplink
-	(*Gateway)(nil),                 // 112: fermata.v1.Gateway
-	(*GatewayHost)(nil),             // 113: fermata.v1.GatewayHost
-	(*GatewayForward)(nil),          // 114: fermata.v1.GatewayForward
-	(*UplinkStatus)(nil),            // 115: fermata.v1.UplinkStatus
-	(*LeaveRequest)(nil),            // 116: fermata.v1.LeaveRequest
-	(*ReturnRequest)(nil),           // 117: fermata.v1.ReturnRequest
-	(*ReturnReply)(nil),             // 118: fermata.v1.ReturnReply
-	(*RegisterRequest)(nil),         // 119: fermata.v1.RegisterRequest
-	(*RegisterReply)(nil),           // 120: fermata.v1.RegisterReply
-	(*SupersededIncarnation)(nil),   // 121: fermata.v1.SupersededIncarnation
-	(*Fence)(nil),                   // 122: fermata.v1.Fence
-	(*DescribeRequest)(nil),         // 123: fermata.v1.DescribeRequest
-	(*BeginFaultRequest)(nil),       // 124: fermata.v1.BeginFaultRequest
-	(*GuestCard)(nil),               // 125: fermata.v1.GuestCard
-	(*FaultState)(nil),              // 126: fermata.v1.FaultState
-	(*ReadFaultsRequest)(nil),       // 127: fermata.v1.ReadFaultsRequest
-	(*ReadFaultsReply)(nil),         // 128: fermata.v1.ReadFaultsReply
-	(*GuestSpec)(nil),               // 129: fermata.v1.GuestSpec
-	(*CloudInit)(nil),               // 130: fermata.v1.CloudInit
-	(*Topology)(nil),                // 131: fermata.v1.Topology
-	(*User)(nil),                    // 132: fermata.v1.User
-	(*GuestHooks)(nil),              // 133: fermata.v1.GuestHooks
-	(*MemoryRange)(nil),             // 134: fermata.v1.MemoryRange
-	(*DiskSpec)(nil),                // 135: fermata.v1.DiskSpec
-	(*NICSpec)(nil),                 // 136: fermata.v1.NICSpec
-	(*Peer)(nil),                    // 137: fermata.v1.Peer
-	(*PeerCard)(nil),                // 138: fermata.v1.PeerCard
-	(*CreateGuestsRequest)(nil),     // 139: fermata.v1.CreateGuestsRequest
-	(*CheckGuestsRequest)(nil),      // 140: fermata.v1.CheckGuestsRequest
-	(*CheckGuestsUpdate)(nil),       // 141: fermata.v1.CheckGuestsUpdate
-	(*CreateGuestsUpdate)(nil),      // 142: fermata.v1.CreateGuestsUpdate
-	(*StorageUse)(nil),              // 143: fermata.v1.StorageUse
-	(*StepClocksRequest)(nil),       // 144: fermata.v1.StepClocksRequest
-	(*StepClocksReply)(nil),         // 145: fermata.v1.StepClocksReply
-	(*ReleaseGuestsRequest)(nil),    // 146: fermata.v1.ReleaseGuestsRequest
-	(*ReleaseGuestsReply)(nil),      // 147: fermata.v1.ReleaseGuestsReply
-	(*DestroyGuestsRequest)(nil),    // 148: fermata.v1.DestroyGuestsRequest
-	(*DestroyGuestsReply)(nil),      // 149: fermata.v1.DestroyGuestsReply
-	(*Round)(nil),                   // 150: fermata.v1.Round
-	(*PrepareRoundRequest)(nil),     // 151: fermata.v1.PrepareRoundRequest
-	(*PrepareRoundReply)(nil),       // 152: fermata.v1.PrepareRoundReply
-	(*CutRoundRequest)(nil),         // 153: fermata.v1.CutRoundRequest
-	(*CutRoundReply)(nil),           // 154: fermata.v1.CutRoundReply
-	(*PersistRoundRequest)(nil),     // 155: fermata.v1.PersistRoundRequest
-	(*PersistRoundUpdate)(nil),      // 156: fermata.v1.PersistRoundUpdate
-	(*NodeImage)(nil),               // 157: fermata.v1.NodeImage
-	(*GuestImage)(nil),              // 158: fermata.v1.GuestImage
-	(*BaseFile)(nil),                // 159: fermata.v1.BaseFile
-	(*ImageObject)(nil),             // 160: fermata.v1.ImageObject
-	(*FinishRoundRequest)(nil),      // 161: fermata.v1.FinishRoundRequest
-	(*FinishRoundReply)(nil),        // 162: fermata.v1.FinishRoundReply
-	(*StayRoundRequest)(nil),        // 163: fermata.v1.StayRoundRequest
-	(*StayRoundReply)(nil),          // 164: fermata.v1.StayRoundReply
-	(*DrainCheckpointRequest)(nil),  // 165: fermata.v1.DrainCheckpointRequest
-	(*TierStatus)(nil),              // 166: fermata.v1.TierStatus
-	(*NodeTier)(nil),                // 167: fermata.v1.NodeTier
-	(*TierKeep)(nil),                // 168: fermata.v1.TierKeep
-	(*TransientRound)(nil),          // 169: fermata.v1.TransientRound
-	(*TransientID)(nil),             // 170: fermata.v1.TransientID
-	(*TierHolder)(nil),              // 171: fermata.v1.TierHolder
-	(*TierPart)(nil),                // 172: fermata.v1.TierPart
-	(*TierPack)(nil),                // 173: fermata.v1.TierPack
-	(*ListPartsReply)(nil),          // 174: fermata.v1.ListPartsReply
-	(*ListedPart)(nil),              // 175: fermata.v1.ListedPart
-	(*HeldPart)(nil),                // 176: fermata.v1.HeldPart
-	(*StagePartsRequest)(nil),       // 177: fermata.v1.StagePartsRequest
-	(*DrainPartRequest)(nil),        // 178: fermata.v1.DrainPartRequest
-	(*TrimTierReply)(nil),           // 179: fermata.v1.TrimTierReply
-	(*KeepPartRequest)(nil),         // 180: fermata.v1.KeepPartRequest
-	(*KeepPartReply)(nil),           // 181: fermata.v1.KeepPartReply
-	(*PackChunk)(nil),               // 182: fermata.v1.PackChunk
-	(*LookAheadRequest)(nil),        // 183: fermata.v1.LookAheadRequest
-	(*StoreAheadRequest)(nil),       // 184: fermata.v1.StoreAheadRequest
-	(*Backlog)(nil),                 // 185: fermata.v1.Backlog
-	nil,                             // 186: fermata.v1.StartClusterRequest.OnEntry
-	nil,                             // 187: fermata.v1.RestartRequest.OnEntry
-	nil,                             // 188: fermata.v1.BranchRequest.OnEntry
-	nil,                             // 189: fermata.v1.Injection.GuestHitsEntry
-	nil,                             // 190: fermata.v1.NICStatus.DropsEntry
-	nil,                             // 191: fermata.v1.NICStatus.RefusalsEntry
-	nil,                             // 192: fermata.v1.NodeInfo.JobMemoryBytesEntry
-	nil,                             // 193: fermata.v1.NodeInfo.JobCpusEntry
-	nil,                             // 194: fermata.v1.FaultState.GuestHitsEntry
-	nil,                             // 195: fermata.v1.TierStatus.PartnersEntry
-	nil,                             // 196: fermata.v1.NodeTier.NewestEntry
+	(*SavedConsole)(nil),            // 78: fermata.v1.SavedConsole
+	(*ScreenshotRequest)(nil),       // 79: fermata.v1.ScreenshotRequest
+	(*ScreenshotReply)(nil),         // 80: fermata.v1.ScreenshotReply
+	(*AttachRequest)(nil),           // 81: fermata.v1.AttachRequest
+	(*AttachTarget)(nil),            // 82: fermata.v1.AttachTarget
+	(*AttachReply)(nil),             // 83: fermata.v1.AttachReply
+	(*Fault)(nil),                   // 84: fermata.v1.Fault
+	(*Link)(nil),                    // 85: fermata.v1.Link
+	(*Injection)(nil),               // 86: fermata.v1.Injection
+	(*DiskWrite)(nil),               // 87: fermata.v1.DiskWrite
+	(*InjectRequest)(nil),           // 88: fermata.v1.InjectRequest
+	(*ListInjectionsRequest)(nil),   // 89: fermata.v1.ListInjectionsRequest
+	(*ClearInjectionsRequest)(nil),  // 90: fermata.v1.ClearInjectionsRequest
+	(*Injections)(nil),              // 91: fermata.v1.Injections
+	(*TraceRequest)(nil),            // 92: fermata.v1.TraceRequest
+	(*TraceChunk)(nil),              // 93: fermata.v1.TraceChunk
+	(*TracedFrame)(nil),             // 94: fermata.v1.TracedFrame
+	(*Event)(nil),                   // 95: fermata.v1.Event
+	(*Cluster)(nil),                 // 96: fermata.v1.Cluster
+	(*GuestStatus)(nil),             // 97: fermata.v1.GuestStatus
+	(*GuestResets)(nil),             // 98: fermata.v1.GuestResets
+	(*NICStatus)(nil),               // 99: fermata.v1.NICStatus
+	(*Checkpoint)(nil),              // 100: fermata.v1.Checkpoint
+	(*GuestReport)(nil),             // 101: fermata.v1.GuestReport
+	(*DiskReport)(nil),              // 102: fermata.v1.DiskReport
+	(*RestartReport)(nil),           // 103: fermata.v1.RestartReport
+	(*Assignment)(nil),              // 104: fermata.v1.Assignment
+	(*VerifyReport)(nil),            // 105: fermata.v1.VerifyReport
+	(*Damage)(nil),                  // 106: fermata.v1.Damage
+	(*NodeInfo)(nil),                // 107: fermata.v1.NodeInfo
+	(*KernelNetwork)(nil),           // 108: fermata.v1.KernelNetwork
+	(*QEMUSupport)(nil),             // 109: fermata.v1.QEMUSupport
+	(*Processor)(nil),               // 110: fermata.v1.Processor
+	(*ProcessorModel)(nil),          // 111: fermata.v1.ProcessorModel
+	(*Uplink)(nil),                  // 112: fermata.v1.Uplink
+	(*Gateway)(nil),                 // 113: fermata.v1.Gateway
+	(*GatewayHost)(nil),             // 114: fermata.v1.GatewayHost
+	(*GatewayForward)(nil),          // 115: fermata.v1.GatewayForward
+	(*UplinkStatus)(nil),            // 116: fermata.v1.UplinkStatus
+	(*LeaveRequest)(nil),            // 117: fermata.v1.LeaveRequest
+	(*ReturnRequest)(nil),           // 118: fermata.v1.ReturnRequest
+	(*ReturnReply)(nil),             // 119: fermata.v1.ReturnReply
+	(*RegisterRequest)(nil),         // 120: fermata.v1.RegisterRequest
+	(*RegisterReply)(nil),           // 121: fermata.v1.RegisterReply
+	(*SupersededIncarnation)(nil),   // 122: fermata.v1.SupersededIncarnation
+	(*Fence)(nil),                   // 123: fermata.v1.Fence
+	(*DescribeRequest)(nil),         // 124: fermata.v1.DescribeRequest
+	(*BeginFaultRequest)(nil),       // 125: fermata.v1.BeginFaultRequest
+	(*GuestCard)(nil),               // 126: fermata.v1.GuestCard
+	(*FaultState)(nil),              // 127: fermata.v1.FaultState
+	(*ReadFaultsRequest)(nil),       // 128: fermata.v1.ReadFaultsRequest
+	(*ReadFaultsReply)(nil),         // 129: fermata.v1.ReadFaultsReply
+	(*GuestSpec)(nil),               // 130: fermata.v1.GuestSpec
+	(*CloudInit)(nil),               // 131: fermata.v1.CloudInit
+	(*Topology)(nil),                // 132: fermata.v1.Topology
+	(*User)(nil),                    // 133: fermata.v1.User
+	(*GuestHooks)(nil),              // 134: fermata.v1.GuestHooks
+	(*MemoryRange)(nil),             // 135: fermata.v1.MemoryRange
+	(*DiskSpec)(nil),                // 136: fermata.v1.DiskSpec
+	(*NICSpec)(nil),                 // 137: fermata.v1.NICSpec
+	(*Peer)(nil),                    // 138: fermata.v1.Peer
+	(*PeerCard)(nil),                // 139: fermata.v1.PeerCard
+	(*CreateGuestsRequest)(nil),     // 140: fermata.v1.CreateGuestsRequest
+	(*CheckGuestsRequest)(nil),      // 141: fermata.v1.CheckGuestsRequest
+	(*CheckGuestsUpdate)(nil),       // 142: fermata.v1.CheckGuestsUpdate
+	(*CreateGuestsUpdate)(nil),      // 143: fermata.v1.CreateGuestsUpdate
+	(*StorageUse)(nil),              // 144: fermata.v1.StorageUse
+	(*StepClocksRequest)(nil),       // 145: fermata.v1.StepClocksRequest
+	(*StepClocksReply)(nil),         // 146: fermata.v1.StepClocksReply
+	(*ReleaseGuestsRequest)(nil),    // 147: fermata.v1.ReleaseGuestsRequest
+	(*ReleaseGuestsReply)(nil),      // 148: fermata.v1.ReleaseGuestsReply
+	(*DestroyGuestsRequest)(nil),    // 149: fermata.v1.DestroyGuestsRequest
+	(*DestroyGuestsReply)(nil),      // 150: fermata.v1.DestroyGuestsReply
+	(*Round)(nil),                   // 151: fermata.v1.Round
+	(*PrepareRoundRequest)(nil),     // 152: fermata.v1.PrepareRoundRequest
+	(*PrepareRoundReply)(nil),       // 153: fermata.v1.PrepareRoundReply
+	(*CutRoundRequest)(nil),         // 154: fermata.v1.CutRoundRequest
+	(*CutRoundReply)(nil),           // 155: fermata.v1.CutRoundReply
+	(*PersistRoundRequest)(nil),     // 156: fermata.v1.PersistRoundRequest
+	(*PersistRoundUpdate)(nil),      // 157: fermata.v1.PersistRoundUpdate
+	(*NodeImage)(nil),               // 158: fermata.v1.NodeImage
+	(*GuestImage)(nil),              // 159: fermata.v1.GuestImage
+	(*BaseFile)(nil),                // 160: fermata.v1.BaseFile
+	(*ImageObject)(nil),             // 161: fermata.v1.ImageObject
+	(*FinishRoundRequest)(nil),      // 162: fermata.v1.FinishRoundRequest
+	(*FinishRoundReply)(nil),        // 163: fermata.v1.FinishRoundReply
+	(*StayRoundRequest)(nil),        // 164: fermata.v1.StayRoundRequest
+	(*StayRoundReply)(nil),          // 165: fermata.v1.StayRoundReply
+	(*DrainCheckpointRequest)(nil),  // 166: fermata.v1.DrainCheckpointRequest
+	(*TierStatus)(nil),              // 167: fermata.v1.TierStatus
+	(*NodeTier)(nil),                // 168: fermata.v1.NodeTier
+	(*TierKeep)(nil),                // 169: fermata.v1.TierKeep
+	(*TransientRound)(nil),          // 170: fermata.v1.TransientRound
+	(*TransientID)(nil),             // 171: fermata.v1.TransientID
+	(*TierHolder)(nil),              // 172: fermata.v1.TierHolder
+	(*TierPart)(nil),                // 173: fermata.v1.TierPart
+	(*TierPack)(nil),                // 174: fermata.v1.TierPack
+	(*ListPartsReply)(nil),          // 175: fermata.v1.ListPartsReply
+	(*ListedPart)(nil),              // 176: fermata.v1.ListedPart
+	(*HeldPart)(nil),                // 177: fermata.v1.HeldPart
+	(*StagePartsRequest)(nil),       // 178: fermata.v1.StagePartsRequest
+	(*DrainPartRequest)(nil),        // 179: fermata.v1.DrainPartRequest
+	(*TrimTierReply)(nil),           // 180: fermata.v1.TrimTierReply
+	(*KeepPartRequest)(nil),         // 181: fermata.v1.KeepPartRequest
+	(*KeepPartReply)(nil),           // 182: fermata.v1.KeepPartReply
+	(*PackChunk)(nil),               // 183: fermata.v1.PackChunk
+	(*LookAheadRequest)(nil),        // 184: fermata.v1.LookAheadRequest
+	(*StoreAheadRequest)(nil),       // 185: fermata.v1.StoreAheadRequest
+	(*Backlog)(nil),                 // 186: fermata.v1.Backlog
+	nil,                             // 187: fermata.v1.StartClusterRequest.OnEntry
+	nil,                             // 188: fermata.v1.RestartRequest.OnEntry
+	nil,                             // 189: fermata.v1.BranchRequest.OnEntry
+	nil,                             // 190: fermata.v1.Injection.GuestHitsEntry
+	nil,                             // 191: fermata.v1.NICStatus.DropsEntry
+	nil,                             // 192: fermata.v1.NICStatus.RefusalsEntry
+	nil,                             // 193: fermata.v1.NodeInfo.JobMemoryBytesEntry
+	nil,                             // 194: fermata.v1.NodeInfo.JobCpusEntry
+	nil,                             // 195: fermata.v1.FaultState.GuestHitsEntry
+	nil,                             // 196: fermata.v1.TierStatus.PartnersEntry
+	nil,                             // 197: fermata.v1.NodeTier.NewestEntry
 }
 var file_fermata_proto_depIdxs = []int32{
 	15,  // 0: fermata.v1.MeasureStorageReply.nodes:type_name -> fermata.v1.StorageProbe
 	17,  // 1: fermata.v1.StorageProbe.settings:type_name -> fermata.v1.NodeSettings
 	16,  // 2: fermata.v1.StorageProbe.metadata:type_name -> fermata.v1.MetadataTimes
 	20,  // 3: fermata.v1.EndJobRequest.job:type_name -> fermata.v1.Job
-	95,  // 4: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
-	186, // 5: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
+	96,  // 4: fermata.v1.ListClustersReply.clusters:type_name -> fermata.v1.Cluster
+	187, // 5: fermata.v1.StartClusterRequest.on:type_name -> fermata.v1.StartClusterRequest.OnEntry
 	0,   // 6: fermata.v1.StartClusterRequest.disks:type_name -> fermata.v1.DiskLoading
 	33,  // 7: fermata.v1.GuestLoad.memory:type_name -> fermata.v1.MemoryArrival
 	40,  // 8: fermata.v1.SetScheduleRequest.schedule:type_name -> fermata.v1.CheckpointSchedule
@@ -15672,301 +15711,302 @@ var file_fermata_proto_depIdxs = []int32{
 	2,   // 13: fermata.v1.RecoveryStatus.fencing:type_name -> fermata.v1.Fencing
 	4,   // 14: fermata.v1.CheckpointRequest.mode:type_name -> fermata.v1.CaptureMode
 	3,   // 15: fermata.v1.CheckpointRequest.cut:type_name -> fermata.v1.Cut
-	99,  // 16: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
-	187, // 17: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
+	100, // 16: fermata.v1.ListCheckpointsReply.checkpoints:type_name -> fermata.v1.Checkpoint
+	188, // 17: fermata.v1.RestartRequest.on:type_name -> fermata.v1.RestartRequest.OnEntry
 	0,   // 18: fermata.v1.RestartRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 19: fermata.v1.RestartRequest.memory:type_name -> fermata.v1.MemoryLoading
-	188, // 20: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
+	189, // 20: fermata.v1.BranchRequest.on:type_name -> fermata.v1.BranchRequest.OnEntry
 	0,   // 21: fermata.v1.BranchRequest.disks:type_name -> fermata.v1.DiskLoading
 	1,   // 22: fermata.v1.BranchRequest.memory:type_name -> fermata.v1.MemoryLoading
-	106, // 23: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
+	107, // 23: fermata.v1.ListNodesReply.nodes:type_name -> fermata.v1.NodeInfo
 	63,  // 24: fermata.v1.DrainReport.clusters:type_name -> fermata.v1.DrainedCluster
 	63,  // 25: fermata.v1.DrainReport.parts:type_name -> fermata.v1.DrainedCluster
 	70,  // 26: fermata.v1.ReadHistoryReply.entries:type_name -> fermata.v1.HistoryEntry
 	71,  // 27: fermata.v1.HistoryEntry.operation:type_name -> fermata.v1.Operation
 	5,   // 28: fermata.v1.Operation.state:type_name -> fermata.v1.OperationState
 	71,  // 29: fermata.v1.ListOperationsReply.operations:type_name -> fermata.v1.Operation
-	81,  // 30: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
-	134, // 31: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
-	83,  // 32: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
-	84,  // 33: fermata.v1.Injection.links:type_name -> fermata.v1.Link
-	189, // 34: fermata.v1.Injection.guest_hits:type_name -> fermata.v1.Injection.GuestHitsEntry
-	86,  // 35: fermata.v1.Injection.unflushed:type_name -> fermata.v1.DiskWrite
-	83,  // 36: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
-	85,  // 37: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
-	93,  // 38: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
-	95,  // 39: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
-	99,  // 40: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
-	102, // 41: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
-	104, // 42: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
-	62,  // 43: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
-	6,   // 44: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
-	96,  // 45: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
-	115, // 46: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
-	96,  // 47: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
-	42,  // 48: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
-	6,   // 49: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
-	45,  // 50: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
-	20,  // 51: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
-	166, // 52: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
-	7,   // 53: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
-	98,  // 54: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
-	8,   // 55: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
-	33,  // 56: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
-	97,  // 57: fermata.v1.GuestStatus.resets:type_name -> fermata.v1.GuestResets
-	190, // 58: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
-	191, // 59: fermata.v1.NICStatus.refusals:type_name -> fermata.v1.NICStatus.RefusalsEntry
-	100, // 60: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
-	3,   // 61: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
-	101, // 62: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
-	103, // 63: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
-	35,  // 64: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
-	34,  // 65: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
-	101, // 66: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
-	105, // 67: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
-	96,  // 68: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
-	115, // 69: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
-	108, // 70: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
-	20,  // 71: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
-	192, // 72: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
-	167, // 73: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
-	193, // 74: fermata.v1.NodeInfo.job_cpus:type_name -> fermata.v1.NodeInfo.JobCpusEntry
-	107, // 75: fermata.v1.NodeInfo.kernel_network:type_name -> fermata.v1.KernelNetwork
-	109, // 76: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
-	110, // 77: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
-	9,   // 78: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
-	9,   // 79: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
-	113, // 80: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
-	114, // 81: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
-	111, // 82: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
-	106, // 83: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
-	122, // 84: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
-	67,  // 85: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
-	121, // 86: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
-	121, // 87: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
-	168, // 88: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
-	67,  // 89: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
-	122, // 90: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
-	122, // 91: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
-	83,  // 92: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
-	84,  // 93: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
-	125, // 94: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
-	85,  // 95: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
-	85,  // 96: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
-	194, // 97: fermata.v1.FaultState.guest_hits:type_name -> fermata.v1.FaultState.GuestHitsEntry
-	86,  // 98: fermata.v1.FaultState.unflushed:type_name -> fermata.v1.DiskWrite
-	122, // 99: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
-	126, // 100: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
-	135, // 101: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
-	136, // 102: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
-	134, // 103: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
-	133, // 104: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
-	20,  // 105: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
-	132, // 106: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
-	131, // 107: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
-	130, // 108: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
-	160, // 109: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
-	138, // 110: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
-	122, // 111: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
-	129, // 112: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
-	137, // 113: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
-	158, // 114: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
-	111, // 115: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
-	112, // 116: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
-	0,   // 117: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
-	2,   // 118: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
-	1,   // 119: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
-	139, // 120: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
-	143, // 121: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
-	34,  // 122: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
-	122, // 123: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
-	122, // 124: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
-	96,  // 125: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
-	122, // 126: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
-	122, // 127: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
-	150, // 128: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
-	4,   // 129: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
-	3,   // 130: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
-	169, // 131: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
-	150, // 132: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
-	150, // 133: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
-	157, // 134: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
-	158, // 135: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
-	100, // 136: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
-	160, // 137: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
-	134, // 138: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
-	159, // 139: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
-	143, // 140: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
-	150, // 141: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
-	150, // 142: fermata.v1.StayRoundRequest.round:type_name -> fermata.v1.Round
-	195, // 143: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
-	196, // 144: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
-	168, // 145: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
-	171, // 146: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
-	170, // 147: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
-	173, // 148: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
-	175, // 149: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
-	172, // 150: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
-	157, // 151: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
-	172, // 152: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
-	171, // 153: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
-	176, // 154: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
-	176, // 155: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
-	157, // 156: fermata.v1.DrainPartRequest.in_base:type_name -> fermata.v1.NodeImage
-	172, // 157: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
-	168, // 158: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
-	182, // 159: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
-	26,  // 160: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
-	27,  // 161: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
-	31,  // 162: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
-	32,  // 163: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
-	36,  // 164: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
-	37,  // 165: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
-	39,  // 166: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
-	43,  // 167: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
-	46,  // 168: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	46,  // 169: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
-	47,  // 170: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
-	49,  // 171: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
-	51,  // 172: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
-	29,  // 173: fermata.v1.Operator.GetImage:input_type -> fermata.v1.GetImageRequest
-	52,  // 174: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
-	53,  // 175: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
-	165, // 176: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
-	55,  // 177: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
-	56,  // 178: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
-	57,  // 179: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
-	59,  // 180: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
-	60,  // 181: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
-	61,  // 182: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
-	64,  // 183: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
-	66,  // 184: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
-	67,  // 185: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
-	68,  // 186: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
-	72,  // 187: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
-	74,  // 188: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
-	75,  // 189: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
-	76,  // 190: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
-	78,  // 191: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
-	91,  // 192: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
-	80,  // 193: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
-	87,  // 194: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
-	88,  // 195: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
-	89,  // 196: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
-	21,  // 197: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
-	22,  // 198: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
-	24,  // 199: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
-	18,  // 200: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
-	10,  // 201: fermata.v1.Operator.HoldBench:input_type -> fermata.v1.HoldBenchRequest
-	12,  // 202: fermata.v1.Operator.MeasureStorage:input_type -> fermata.v1.MeasureStorageRequest
-	119, // 203: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
-	116, // 204: fermata.v1.Registry.Leave:input_type -> fermata.v1.LeaveRequest
-	117, // 205: fermata.v1.Registry.Return:input_type -> fermata.v1.ReturnRequest
-	123, // 206: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
-	140, // 207: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
-	139, // 208: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
-	144, // 209: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
-	146, // 210: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
-	148, // 211: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
-	76,  // 212: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
-	78,  // 213: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
-	91,  // 214: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
-	80,  // 215: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
-	14,  // 216: fermata.v1.Node.ProbeStorage:input_type -> fermata.v1.ProbeStorageRequest
-	124, // 217: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
-	127, // 218: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
-	151, // 219: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
-	153, // 220: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
-	155, // 221: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
-	161, // 222: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
-	163, // 223: fermata.v1.Node.StayRound:input_type -> fermata.v1.StayRoundRequest
-	170, // 224: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
-	177, // 225: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
-	178, // 226: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
-	168, // 227: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
-	180, // 228: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
-	180, // 229: fermata.v1.Partner.StreamPart:input_type -> fermata.v1.KeepPartRequest
-	173, // 230: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
-	183, // 231: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
-	184, // 232: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
-	95,  // 233: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
-	28,  // 234: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
-	95,  // 235: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
-	94,  // 236: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
-	94,  // 237: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
-	38,  // 238: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
-	95,  // 239: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
-	95,  // 240: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
-	94,  // 241: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
-	71,  // 242: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
-	48,  // 243: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
-	50,  // 244: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
-	99,  // 245: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
-	30,  // 246: fermata.v1.Operator.GetImage:output_type -> fermata.v1.GetImageReply
-	94,  // 247: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
-	54,  // 248: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
-	94,  // 249: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
-	94,  // 250: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
-	94,  // 251: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
-	58,  // 252: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
-	106, // 253: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
-	106, // 254: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
-	94,  // 255: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
-	65,  // 256: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
-	67,  // 257: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
-	67,  // 258: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
-	69,  // 259: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
-	73,  // 260: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
-	71,  // 261: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
-	71,  // 262: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
-	77,  // 263: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
-	79,  // 264: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
-	92,  // 265: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
-	82,  // 266: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
-	85,  // 267: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
-	90,  // 268: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
-	90,  // 269: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
-	94,  // 270: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
-	23,  // 271: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
-	25,  // 272: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
-	19,  // 273: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
-	11,  // 274: fermata.v1.Operator.HoldBench:output_type -> fermata.v1.HoldBenchReply
-	13,  // 275: fermata.v1.Operator.MeasureStorage:output_type -> fermata.v1.MeasureStorageReply
-	120, // 276: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
-	94,  // 277: fermata.v1.Registry.Leave:output_type -> fermata.v1.Event
-	118, // 278: fermata.v1.Registry.Return:output_type -> fermata.v1.ReturnReply
-	106, // 279: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
-	141, // 280: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
-	142, // 281: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
-	145, // 282: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
-	147, // 283: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
-	149, // 284: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
-	77,  // 285: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
-	79,  // 286: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
-	92,  // 287: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
-	82,  // 288: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
-	15,  // 289: fermata.v1.Node.ProbeStorage:output_type -> fermata.v1.StorageProbe
-	126, // 290: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
-	128, // 291: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
-	152, // 292: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
-	154, // 293: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
-	156, // 294: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
-	162, // 295: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
-	164, // 296: fermata.v1.Node.StayRound:output_type -> fermata.v1.StayRoundReply
-	174, // 297: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
-	156, // 298: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
-	156, // 299: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
-	179, // 300: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
-	181, // 301: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
-	181, // 302: fermata.v1.Partner.StreamPart:output_type -> fermata.v1.KeepPartReply
-	182, // 303: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
-	185, // 304: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
-	185, // 305: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
-	233, // [233:306] is the sub-list for method output_type
-	160, // [160:233] is the sub-list for method input_type
-	160, // [160:160] is the sub-list for extension type_name
-	160, // [160:160] is the sub-list for extension extendee
-	0,   // [0:160] is the sub-list for field type_name
+	77,  // 30: fermata.v1.SavedConsole.pieces:type_name -> fermata.v1.ConsoleChunk
+	82,  // 31: fermata.v1.AttachRequest.target:type_name -> fermata.v1.AttachTarget
+	135, // 32: fermata.v1.Fault.memory:type_name -> fermata.v1.MemoryRange
+	84,  // 33: fermata.v1.Injection.fault:type_name -> fermata.v1.Fault
+	85,  // 34: fermata.v1.Injection.links:type_name -> fermata.v1.Link
+	190, // 35: fermata.v1.Injection.guest_hits:type_name -> fermata.v1.Injection.GuestHitsEntry
+	87,  // 36: fermata.v1.Injection.unflushed:type_name -> fermata.v1.DiskWrite
+	84,  // 37: fermata.v1.InjectRequest.fault:type_name -> fermata.v1.Fault
+	86,  // 38: fermata.v1.Injections.injections:type_name -> fermata.v1.Injection
+	94,  // 39: fermata.v1.TraceChunk.frames:type_name -> fermata.v1.TracedFrame
+	96,  // 40: fermata.v1.Event.cluster:type_name -> fermata.v1.Cluster
+	100, // 41: fermata.v1.Event.checkpoint:type_name -> fermata.v1.Checkpoint
+	103, // 42: fermata.v1.Event.restart:type_name -> fermata.v1.RestartReport
+	105, // 43: fermata.v1.Event.verify:type_name -> fermata.v1.VerifyReport
+	62,  // 44: fermata.v1.Event.drain:type_name -> fermata.v1.DrainReport
+	6,   // 45: fermata.v1.Cluster.state:type_name -> fermata.v1.ClusterState
+	97,  // 46: fermata.v1.Cluster.guests:type_name -> fermata.v1.GuestStatus
+	116, // 47: fermata.v1.Cluster.uplinks:type_name -> fermata.v1.UplinkStatus
+	97,  // 48: fermata.v1.Cluster.leftovers:type_name -> fermata.v1.GuestStatus
+	42,  // 49: fermata.v1.Cluster.schedule:type_name -> fermata.v1.ScheduleStatus
+	6,   // 50: fermata.v1.Cluster.desired_state:type_name -> fermata.v1.ClusterState
+	45,  // 51: fermata.v1.Cluster.recovery:type_name -> fermata.v1.RecoveryStatus
+	20,  // 52: fermata.v1.Cluster.job:type_name -> fermata.v1.Job
+	167, // 53: fermata.v1.Cluster.tier:type_name -> fermata.v1.TierStatus
+	7,   // 54: fermata.v1.GuestStatus.state:type_name -> fermata.v1.GuestState
+	99,  // 55: fermata.v1.GuestStatus.nics:type_name -> fermata.v1.NICStatus
+	8,   // 56: fermata.v1.GuestStatus.ending:type_name -> fermata.v1.GuestEnding
+	33,  // 57: fermata.v1.GuestStatus.memory:type_name -> fermata.v1.MemoryArrival
+	98,  // 58: fermata.v1.GuestStatus.resets:type_name -> fermata.v1.GuestResets
+	191, // 59: fermata.v1.NICStatus.drops:type_name -> fermata.v1.NICStatus.DropsEntry
+	192, // 60: fermata.v1.NICStatus.refusals:type_name -> fermata.v1.NICStatus.RefusalsEntry
+	101, // 61: fermata.v1.Checkpoint.guests:type_name -> fermata.v1.GuestReport
+	3,   // 62: fermata.v1.Checkpoint.cut:type_name -> fermata.v1.Cut
+	102, // 63: fermata.v1.GuestReport.disks:type_name -> fermata.v1.DiskReport
+	104, // 64: fermata.v1.RestartReport.plan:type_name -> fermata.v1.Assignment
+	35,  // 65: fermata.v1.RestartReport.steps:type_name -> fermata.v1.StepTime
+	34,  // 66: fermata.v1.RestartReport.loads:type_name -> fermata.v1.GuestLoad
+	102, // 67: fermata.v1.Assignment.disks:type_name -> fermata.v1.DiskReport
+	106, // 68: fermata.v1.VerifyReport.damage:type_name -> fermata.v1.Damage
+	97,  // 69: fermata.v1.NodeInfo.guests:type_name -> fermata.v1.GuestStatus
+	116, // 70: fermata.v1.NodeInfo.uplinks:type_name -> fermata.v1.UplinkStatus
+	109, // 71: fermata.v1.NodeInfo.qemu_support:type_name -> fermata.v1.QEMUSupport
+	20,  // 72: fermata.v1.NodeInfo.jobs:type_name -> fermata.v1.Job
+	193, // 73: fermata.v1.NodeInfo.job_memory_bytes:type_name -> fermata.v1.NodeInfo.JobMemoryBytesEntry
+	168, // 74: fermata.v1.NodeInfo.tier:type_name -> fermata.v1.NodeTier
+	194, // 75: fermata.v1.NodeInfo.job_cpus:type_name -> fermata.v1.NodeInfo.JobCpusEntry
+	108, // 76: fermata.v1.NodeInfo.kernel_network:type_name -> fermata.v1.KernelNetwork
+	110, // 77: fermata.v1.QEMUSupport.processors:type_name -> fermata.v1.Processor
+	111, // 78: fermata.v1.Processor.models:type_name -> fermata.v1.ProcessorModel
+	9,   // 79: fermata.v1.Uplink.outside:type_name -> fermata.v1.Outside
+	9,   // 80: fermata.v1.Gateway.outside:type_name -> fermata.v1.Outside
+	114, // 81: fermata.v1.Gateway.hosts:type_name -> fermata.v1.GatewayHost
+	115, // 82: fermata.v1.Gateway.forwards:type_name -> fermata.v1.GatewayForward
+	112, // 83: fermata.v1.UplinkStatus.uplink:type_name -> fermata.v1.Uplink
+	107, // 84: fermata.v1.RegisterRequest.node:type_name -> fermata.v1.NodeInfo
+	123, // 85: fermata.v1.RegisterRequest.newest_fences:type_name -> fermata.v1.Fence
+	67,  // 86: fermata.v1.RegisterRequest.revocations:type_name -> fermata.v1.RevocationList
+	122, // 87: fermata.v1.RegisterReply.superseded:type_name -> fermata.v1.SupersededIncarnation
+	122, // 88: fermata.v1.RegisterReply.withheld:type_name -> fermata.v1.SupersededIncarnation
+	169, // 89: fermata.v1.RegisterReply.tier_keeps:type_name -> fermata.v1.TierKeep
+	67,  // 90: fermata.v1.RegisterReply.revocations:type_name -> fermata.v1.RevocationList
+	123, // 91: fermata.v1.SupersededIncarnation.fence:type_name -> fermata.v1.Fence
+	123, // 92: fermata.v1.BeginFaultRequest.fence:type_name -> fermata.v1.Fence
+	84,  // 93: fermata.v1.BeginFaultRequest.fault:type_name -> fermata.v1.Fault
+	85,  // 94: fermata.v1.BeginFaultRequest.links:type_name -> fermata.v1.Link
+	126, // 95: fermata.v1.BeginFaultRequest.cards:type_name -> fermata.v1.GuestCard
+	86,  // 96: fermata.v1.BeginFaultRequest.whole:type_name -> fermata.v1.Injection
+	86,  // 97: fermata.v1.FaultState.whole:type_name -> fermata.v1.Injection
+	195, // 98: fermata.v1.FaultState.guest_hits:type_name -> fermata.v1.FaultState.GuestHitsEntry
+	87,  // 99: fermata.v1.FaultState.unflushed:type_name -> fermata.v1.DiskWrite
+	123, // 100: fermata.v1.ReadFaultsRequest.fence:type_name -> fermata.v1.Fence
+	127, // 101: fermata.v1.ReadFaultsReply.faults:type_name -> fermata.v1.FaultState
+	136, // 102: fermata.v1.GuestSpec.disks:type_name -> fermata.v1.DiskSpec
+	137, // 103: fermata.v1.GuestSpec.nics:type_name -> fermata.v1.NICSpec
+	135, // 104: fermata.v1.GuestSpec.excluded_memory:type_name -> fermata.v1.MemoryRange
+	134, // 105: fermata.v1.GuestSpec.hooks:type_name -> fermata.v1.GuestHooks
+	20,  // 106: fermata.v1.GuestSpec.job:type_name -> fermata.v1.Job
+	133, // 107: fermata.v1.GuestSpec.user:type_name -> fermata.v1.User
+	132, // 108: fermata.v1.GuestSpec.topology:type_name -> fermata.v1.Topology
+	131, // 109: fermata.v1.GuestSpec.cloud_init:type_name -> fermata.v1.CloudInit
+	161, // 110: fermata.v1.DiskSpec.image_content:type_name -> fermata.v1.ImageObject
+	139, // 111: fermata.v1.Peer.cards:type_name -> fermata.v1.PeerCard
+	123, // 112: fermata.v1.CreateGuestsRequest.fence:type_name -> fermata.v1.Fence
+	130, // 113: fermata.v1.CreateGuestsRequest.guests:type_name -> fermata.v1.GuestSpec
+	138, // 114: fermata.v1.CreateGuestsRequest.peers:type_name -> fermata.v1.Peer
+	159, // 115: fermata.v1.CreateGuestsRequest.images:type_name -> fermata.v1.GuestImage
+	112, // 116: fermata.v1.CreateGuestsRequest.uplinks:type_name -> fermata.v1.Uplink
+	113, // 117: fermata.v1.CreateGuestsRequest.gateways:type_name -> fermata.v1.Gateway
+	0,   // 118: fermata.v1.CreateGuestsRequest.disks:type_name -> fermata.v1.DiskLoading
+	2,   // 119: fermata.v1.CreateGuestsRequest.fencing:type_name -> fermata.v1.Fencing
+	1,   // 120: fermata.v1.CreateGuestsRequest.memory:type_name -> fermata.v1.MemoryLoading
+	140, // 121: fermata.v1.CheckGuestsRequest.create:type_name -> fermata.v1.CreateGuestsRequest
+	144, // 122: fermata.v1.CreateGuestsUpdate.storage:type_name -> fermata.v1.StorageUse
+	34,  // 123: fermata.v1.CreateGuestsUpdate.load:type_name -> fermata.v1.GuestLoad
+	123, // 124: fermata.v1.StepClocksRequest.fence:type_name -> fermata.v1.Fence
+	123, // 125: fermata.v1.ReleaseGuestsRequest.fence:type_name -> fermata.v1.Fence
+	97,  // 126: fermata.v1.ReleaseGuestsReply.guests:type_name -> fermata.v1.GuestStatus
+	123, // 127: fermata.v1.DestroyGuestsRequest.fence:type_name -> fermata.v1.Fence
+	123, // 128: fermata.v1.Round.fence:type_name -> fermata.v1.Fence
+	151, // 129: fermata.v1.PrepareRoundRequest.round:type_name -> fermata.v1.Round
+	4,   // 130: fermata.v1.PrepareRoundRequest.mode:type_name -> fermata.v1.CaptureMode
+	3,   // 131: fermata.v1.PrepareRoundRequest.cut:type_name -> fermata.v1.Cut
+	170, // 132: fermata.v1.PrepareRoundRequest.transient:type_name -> fermata.v1.TransientRound
+	151, // 133: fermata.v1.CutRoundRequest.round:type_name -> fermata.v1.Round
+	151, // 134: fermata.v1.PersistRoundRequest.round:type_name -> fermata.v1.Round
+	158, // 135: fermata.v1.PersistRoundUpdate.image:type_name -> fermata.v1.NodeImage
+	159, // 136: fermata.v1.NodeImage.guests:type_name -> fermata.v1.GuestImage
+	101, // 137: fermata.v1.NodeImage.reports:type_name -> fermata.v1.GuestReport
+	161, // 138: fermata.v1.GuestImage.objects:type_name -> fermata.v1.ImageObject
+	135, // 139: fermata.v1.GuestImage.excluded_memory:type_name -> fermata.v1.MemoryRange
+	160, // 140: fermata.v1.GuestImage.files:type_name -> fermata.v1.BaseFile
+	144, // 141: fermata.v1.GuestImage.storage:type_name -> fermata.v1.StorageUse
+	151, // 142: fermata.v1.FinishRoundRequest.round:type_name -> fermata.v1.Round
+	151, // 143: fermata.v1.StayRoundRequest.round:type_name -> fermata.v1.Round
+	196, // 144: fermata.v1.TierStatus.partners:type_name -> fermata.v1.TierStatus.PartnersEntry
+	197, // 145: fermata.v1.NodeTier.newest:type_name -> fermata.v1.NodeTier.NewestEntry
+	169, // 146: fermata.v1.TransientRound.keep:type_name -> fermata.v1.TierKeep
+	172, // 147: fermata.v1.TransientRound.partner:type_name -> fermata.v1.TierHolder
+	171, // 148: fermata.v1.TierPart.id:type_name -> fermata.v1.TransientID
+	174, // 149: fermata.v1.TierPart.packs:type_name -> fermata.v1.TierPack
+	176, // 150: fermata.v1.ListPartsReply.parts:type_name -> fermata.v1.ListedPart
+	173, // 151: fermata.v1.ListedPart.part:type_name -> fermata.v1.TierPart
+	158, // 152: fermata.v1.ListedPart.image:type_name -> fermata.v1.NodeImage
+	173, // 153: fermata.v1.HeldPart.part:type_name -> fermata.v1.TierPart
+	172, // 154: fermata.v1.HeldPart.holders:type_name -> fermata.v1.TierHolder
+	177, // 155: fermata.v1.StagePartsRequest.parts:type_name -> fermata.v1.HeldPart
+	177, // 156: fermata.v1.DrainPartRequest.part:type_name -> fermata.v1.HeldPart
+	158, // 157: fermata.v1.DrainPartRequest.in_base:type_name -> fermata.v1.NodeImage
+	173, // 158: fermata.v1.KeepPartRequest.part:type_name -> fermata.v1.TierPart
+	169, // 159: fermata.v1.KeepPartRequest.keep:type_name -> fermata.v1.TierKeep
+	183, // 160: fermata.v1.KeepPartRequest.chunk:type_name -> fermata.v1.PackChunk
+	26,  // 161: fermata.v1.Operator.CreateCluster:input_type -> fermata.v1.CreateClusterRequest
+	27,  // 162: fermata.v1.Operator.ListClusters:input_type -> fermata.v1.ListClustersRequest
+	31,  // 163: fermata.v1.Operator.GetCluster:input_type -> fermata.v1.GetClusterRequest
+	32,  // 164: fermata.v1.Operator.StartCluster:input_type -> fermata.v1.StartClusterRequest
+	36,  // 165: fermata.v1.Operator.StopCluster:input_type -> fermata.v1.StopClusterRequest
+	37,  // 166: fermata.v1.Operator.DeleteCluster:input_type -> fermata.v1.DeleteClusterRequest
+	39,  // 167: fermata.v1.Operator.SetSchedule:input_type -> fermata.v1.SetScheduleRequest
+	43,  // 168: fermata.v1.Operator.SetRecovery:input_type -> fermata.v1.SetRecoveryRequest
+	46,  // 169: fermata.v1.Operator.TakeCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	46,  // 170: fermata.v1.Operator.BeginCheckpoint:input_type -> fermata.v1.CheckpointRequest
+	47,  // 171: fermata.v1.Operator.CancelCheckpoint:input_type -> fermata.v1.CancelCheckpointRequest
+	49,  // 172: fermata.v1.Operator.ListCheckpoints:input_type -> fermata.v1.ListCheckpointsRequest
+	51,  // 173: fermata.v1.Operator.GetCheckpoint:input_type -> fermata.v1.GetCheckpointRequest
+	29,  // 174: fermata.v1.Operator.GetImage:input_type -> fermata.v1.GetImageRequest
+	52,  // 175: fermata.v1.Operator.VerifyCheckpoint:input_type -> fermata.v1.VerifyCheckpointRequest
+	53,  // 176: fermata.v1.Operator.DeleteCheckpoint:input_type -> fermata.v1.DeleteCheckpointRequest
+	166, // 177: fermata.v1.Operator.DrainCheckpoint:input_type -> fermata.v1.DrainCheckpointRequest
+	55,  // 178: fermata.v1.Operator.Restart:input_type -> fermata.v1.RestartRequest
+	56,  // 179: fermata.v1.Operator.Branch:input_type -> fermata.v1.BranchRequest
+	57,  // 180: fermata.v1.Operator.ListNodes:input_type -> fermata.v1.ListNodesRequest
+	59,  // 181: fermata.v1.Operator.GetNode:input_type -> fermata.v1.GetNodeRequest
+	60,  // 182: fermata.v1.Operator.CordonNode:input_type -> fermata.v1.CordonNodeRequest
+	61,  // 183: fermata.v1.Operator.DrainNode:input_type -> fermata.v1.DrainNodeRequest
+	64,  // 184: fermata.v1.Operator.ForgetNode:input_type -> fermata.v1.ForgetNodeRequest
+	66,  // 185: fermata.v1.Operator.GetRevocations:input_type -> fermata.v1.GetRevocationsRequest
+	67,  // 186: fermata.v1.Operator.PutRevocations:input_type -> fermata.v1.RevocationList
+	68,  // 187: fermata.v1.Operator.ReadHistory:input_type -> fermata.v1.ReadHistoryRequest
+	72,  // 188: fermata.v1.Operator.ListOperations:input_type -> fermata.v1.ListOperationsRequest
+	74,  // 189: fermata.v1.Operator.GetOperation:input_type -> fermata.v1.GetOperationRequest
+	75,  // 190: fermata.v1.Operator.CancelOperation:input_type -> fermata.v1.CancelOperationRequest
+	76,  // 191: fermata.v1.Operator.Console:input_type -> fermata.v1.ConsoleRequest
+	79,  // 192: fermata.v1.Operator.Screenshot:input_type -> fermata.v1.ScreenshotRequest
+	92,  // 193: fermata.v1.Operator.Trace:input_type -> fermata.v1.TraceRequest
+	81,  // 194: fermata.v1.Operator.Attach:input_type -> fermata.v1.AttachRequest
+	88,  // 195: fermata.v1.Operator.Inject:input_type -> fermata.v1.InjectRequest
+	89,  // 196: fermata.v1.Operator.ListInjections:input_type -> fermata.v1.ListInjectionsRequest
+	90,  // 197: fermata.v1.Operator.ClearInjections:input_type -> fermata.v1.ClearInjectionsRequest
+	21,  // 198: fermata.v1.Operator.BeginAttempt:input_type -> fermata.v1.BeginAttemptRequest
+	22,  // 199: fermata.v1.Operator.EndAttempt:input_type -> fermata.v1.EndAttemptRequest
+	24,  // 200: fermata.v1.Operator.EndJob:input_type -> fermata.v1.EndJobRequest
+	18,  // 201: fermata.v1.Operator.Browse:input_type -> fermata.v1.BrowseRequest
+	10,  // 202: fermata.v1.Operator.HoldBench:input_type -> fermata.v1.HoldBenchRequest
+	12,  // 203: fermata.v1.Operator.MeasureStorage:input_type -> fermata.v1.MeasureStorageRequest
+	120, // 204: fermata.v1.Registry.Register:input_type -> fermata.v1.RegisterRequest
+	117, // 205: fermata.v1.Registry.Leave:input_type -> fermata.v1.LeaveRequest
+	118, // 206: fermata.v1.Registry.Return:input_type -> fermata.v1.ReturnRequest
+	124, // 207: fermata.v1.Node.Describe:input_type -> fermata.v1.DescribeRequest
+	141, // 208: fermata.v1.Node.CheckGuests:input_type -> fermata.v1.CheckGuestsRequest
+	140, // 209: fermata.v1.Node.CreateGuests:input_type -> fermata.v1.CreateGuestsRequest
+	145, // 210: fermata.v1.Node.StepClocks:input_type -> fermata.v1.StepClocksRequest
+	147, // 211: fermata.v1.Node.ReleaseGuests:input_type -> fermata.v1.ReleaseGuestsRequest
+	149, // 212: fermata.v1.Node.DestroyGuests:input_type -> fermata.v1.DestroyGuestsRequest
+	76,  // 213: fermata.v1.Node.ReadConsole:input_type -> fermata.v1.ConsoleRequest
+	79,  // 214: fermata.v1.Node.ReadScreen:input_type -> fermata.v1.ScreenshotRequest
+	92,  // 215: fermata.v1.Node.TraceFrames:input_type -> fermata.v1.TraceRequest
+	81,  // 216: fermata.v1.Node.AttachGuest:input_type -> fermata.v1.AttachRequest
+	14,  // 217: fermata.v1.Node.ProbeStorage:input_type -> fermata.v1.ProbeStorageRequest
+	125, // 218: fermata.v1.Node.BeginFault:input_type -> fermata.v1.BeginFaultRequest
+	128, // 219: fermata.v1.Node.ReadFaults:input_type -> fermata.v1.ReadFaultsRequest
+	152, // 220: fermata.v1.Node.PrepareRound:input_type -> fermata.v1.PrepareRoundRequest
+	154, // 221: fermata.v1.Node.CutRound:input_type -> fermata.v1.CutRoundRequest
+	156, // 222: fermata.v1.Node.PersistRound:input_type -> fermata.v1.PersistRoundRequest
+	162, // 223: fermata.v1.Node.FinishRound:input_type -> fermata.v1.FinishRoundRequest
+	164, // 224: fermata.v1.Node.StayRound:input_type -> fermata.v1.StayRoundRequest
+	171, // 225: fermata.v1.Tier.ListParts:input_type -> fermata.v1.TransientID
+	178, // 226: fermata.v1.Tier.StageParts:input_type -> fermata.v1.StagePartsRequest
+	179, // 227: fermata.v1.Tier.DrainPart:input_type -> fermata.v1.DrainPartRequest
+	169, // 228: fermata.v1.Tier.TrimTier:input_type -> fermata.v1.TierKeep
+	181, // 229: fermata.v1.Partner.KeepPart:input_type -> fermata.v1.KeepPartRequest
+	181, // 230: fermata.v1.Partner.StreamPart:input_type -> fermata.v1.KeepPartRequest
+	174, // 231: fermata.v1.Partner.FetchPack:input_type -> fermata.v1.TierPack
+	184, // 232: fermata.v1.Trickle.LookAhead:input_type -> fermata.v1.LookAheadRequest
+	185, // 233: fermata.v1.Trickle.StoreAhead:input_type -> fermata.v1.StoreAheadRequest
+	96,  // 234: fermata.v1.Operator.CreateCluster:output_type -> fermata.v1.Cluster
+	28,  // 235: fermata.v1.Operator.ListClusters:output_type -> fermata.v1.ListClustersReply
+	96,  // 236: fermata.v1.Operator.GetCluster:output_type -> fermata.v1.Cluster
+	95,  // 237: fermata.v1.Operator.StartCluster:output_type -> fermata.v1.Event
+	95,  // 238: fermata.v1.Operator.StopCluster:output_type -> fermata.v1.Event
+	38,  // 239: fermata.v1.Operator.DeleteCluster:output_type -> fermata.v1.DeleteClusterReply
+	96,  // 240: fermata.v1.Operator.SetSchedule:output_type -> fermata.v1.Cluster
+	96,  // 241: fermata.v1.Operator.SetRecovery:output_type -> fermata.v1.Cluster
+	95,  // 242: fermata.v1.Operator.TakeCheckpoint:output_type -> fermata.v1.Event
+	71,  // 243: fermata.v1.Operator.BeginCheckpoint:output_type -> fermata.v1.Operation
+	48,  // 244: fermata.v1.Operator.CancelCheckpoint:output_type -> fermata.v1.CancelCheckpointReply
+	50,  // 245: fermata.v1.Operator.ListCheckpoints:output_type -> fermata.v1.ListCheckpointsReply
+	100, // 246: fermata.v1.Operator.GetCheckpoint:output_type -> fermata.v1.Checkpoint
+	30,  // 247: fermata.v1.Operator.GetImage:output_type -> fermata.v1.GetImageReply
+	95,  // 248: fermata.v1.Operator.VerifyCheckpoint:output_type -> fermata.v1.Event
+	54,  // 249: fermata.v1.Operator.DeleteCheckpoint:output_type -> fermata.v1.DeleteCheckpointReply
+	95,  // 250: fermata.v1.Operator.DrainCheckpoint:output_type -> fermata.v1.Event
+	95,  // 251: fermata.v1.Operator.Restart:output_type -> fermata.v1.Event
+	95,  // 252: fermata.v1.Operator.Branch:output_type -> fermata.v1.Event
+	58,  // 253: fermata.v1.Operator.ListNodes:output_type -> fermata.v1.ListNodesReply
+	107, // 254: fermata.v1.Operator.GetNode:output_type -> fermata.v1.NodeInfo
+	107, // 255: fermata.v1.Operator.CordonNode:output_type -> fermata.v1.NodeInfo
+	95,  // 256: fermata.v1.Operator.DrainNode:output_type -> fermata.v1.Event
+	65,  // 257: fermata.v1.Operator.ForgetNode:output_type -> fermata.v1.ForgetNodeReply
+	67,  // 258: fermata.v1.Operator.GetRevocations:output_type -> fermata.v1.RevocationList
+	67,  // 259: fermata.v1.Operator.PutRevocations:output_type -> fermata.v1.RevocationList
+	69,  // 260: fermata.v1.Operator.ReadHistory:output_type -> fermata.v1.ReadHistoryReply
+	73,  // 261: fermata.v1.Operator.ListOperations:output_type -> fermata.v1.ListOperationsReply
+	71,  // 262: fermata.v1.Operator.GetOperation:output_type -> fermata.v1.Operation
+	71,  // 263: fermata.v1.Operator.CancelOperation:output_type -> fermata.v1.Operation
+	77,  // 264: fermata.v1.Operator.Console:output_type -> fermata.v1.ConsoleChunk
+	80,  // 265: fermata.v1.Operator.Screenshot:output_type -> fermata.v1.ScreenshotReply
+	93,  // 266: fermata.v1.Operator.Trace:output_type -> fermata.v1.TraceChunk
+	83,  // 267: fermata.v1.Operator.Attach:output_type -> fermata.v1.AttachReply
+	86,  // 268: fermata.v1.Operator.Inject:output_type -> fermata.v1.Injection
+	91,  // 269: fermata.v1.Operator.ListInjections:output_type -> fermata.v1.Injections
+	91,  // 270: fermata.v1.Operator.ClearInjections:output_type -> fermata.v1.Injections
+	95,  // 271: fermata.v1.Operator.BeginAttempt:output_type -> fermata.v1.Event
+	23,  // 272: fermata.v1.Operator.EndAttempt:output_type -> fermata.v1.EndAttemptReply
+	25,  // 273: fermata.v1.Operator.EndJob:output_type -> fermata.v1.EndJobReply
+	19,  // 274: fermata.v1.Operator.Browse:output_type -> fermata.v1.BrowseReply
+	11,  // 275: fermata.v1.Operator.HoldBench:output_type -> fermata.v1.HoldBenchReply
+	13,  // 276: fermata.v1.Operator.MeasureStorage:output_type -> fermata.v1.MeasureStorageReply
+	121, // 277: fermata.v1.Registry.Register:output_type -> fermata.v1.RegisterReply
+	95,  // 278: fermata.v1.Registry.Leave:output_type -> fermata.v1.Event
+	119, // 279: fermata.v1.Registry.Return:output_type -> fermata.v1.ReturnReply
+	107, // 280: fermata.v1.Node.Describe:output_type -> fermata.v1.NodeInfo
+	142, // 281: fermata.v1.Node.CheckGuests:output_type -> fermata.v1.CheckGuestsUpdate
+	143, // 282: fermata.v1.Node.CreateGuests:output_type -> fermata.v1.CreateGuestsUpdate
+	146, // 283: fermata.v1.Node.StepClocks:output_type -> fermata.v1.StepClocksReply
+	148, // 284: fermata.v1.Node.ReleaseGuests:output_type -> fermata.v1.ReleaseGuestsReply
+	150, // 285: fermata.v1.Node.DestroyGuests:output_type -> fermata.v1.DestroyGuestsReply
+	77,  // 286: fermata.v1.Node.ReadConsole:output_type -> fermata.v1.ConsoleChunk
+	80,  // 287: fermata.v1.Node.ReadScreen:output_type -> fermata.v1.ScreenshotReply
+	93,  // 288: fermata.v1.Node.TraceFrames:output_type -> fermata.v1.TraceChunk
+	83,  // 289: fermata.v1.Node.AttachGuest:output_type -> fermata.v1.AttachReply
+	15,  // 290: fermata.v1.Node.ProbeStorage:output_type -> fermata.v1.StorageProbe
+	127, // 291: fermata.v1.Node.BeginFault:output_type -> fermata.v1.FaultState
+	129, // 292: fermata.v1.Node.ReadFaults:output_type -> fermata.v1.ReadFaultsReply
+	153, // 293: fermata.v1.Node.PrepareRound:output_type -> fermata.v1.PrepareRoundReply
+	155, // 294: fermata.v1.Node.CutRound:output_type -> fermata.v1.CutRoundReply
+	157, // 295: fermata.v1.Node.PersistRound:output_type -> fermata.v1.PersistRoundUpdate
+	163, // 296: fermata.v1.Node.FinishRound:output_type -> fermata.v1.FinishRoundReply
+	165, // 297: fermata.v1.Node.StayRound:output_type -> fermata.v1.StayRoundReply
+	175, // 298: fermata.v1.Tier.ListParts:output_type -> fermata.v1.ListPartsReply
+	157, // 299: fermata.v1.Tier.StageParts:output_type -> fermata.v1.PersistRoundUpdate
+	157, // 300: fermata.v1.Tier.DrainPart:output_type -> fermata.v1.PersistRoundUpdate
+	180, // 301: fermata.v1.Tier.TrimTier:output_type -> fermata.v1.TrimTierReply
+	182, // 302: fermata.v1.Partner.KeepPart:output_type -> fermata.v1.KeepPartReply
+	182, // 303: fermata.v1.Partner.StreamPart:output_type -> fermata.v1.KeepPartReply
+	183, // 304: fermata.v1.Partner.FetchPack:output_type -> fermata.v1.PackChunk
+	186, // 305: fermata.v1.Trickle.LookAhead:output_type -> fermata.v1.Backlog
+	186, // 306: fermata.v1.Trickle.StoreAhead:output_type -> fermata.v1.Backlog
+	234, // [234:307] is the sub-list for method output_type
+	161, // [161:234] is the sub-list for method input_type
+	161, // [161:161] is the sub-list for extension type_name
+	161, // [161:161] is the sub-list for extension extendee
+	0,   // [0:161] is the sub-list for field type_name
 }
 
 func init() { file_fermata_proto_init() }
@@ -15975,7 +16015,7 @@ func file_fermata_proto_init() {
 		return
 	}
 	file_fermata_proto_msgTypes[36].OneofWrappers = []any{}
-	file_fermata_proto_msgTypes[84].OneofWrappers = []any{
+	file_fermata_proto_msgTypes[85].OneofWrappers = []any{
 		(*Event_Cluster)(nil),
 		(*Event_Checkpoint)(nil),
 		(*Event_Restart)(nil),
@@ -15988,7 +16028,7 @@ func file_fermata_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fermata_proto_rawDesc), len(file_fermata_proto_rawDesc)),
 			NumEnums:      10,
-			NumMessages:   187,
+			NumMessages:   188,
 			NumExtensions: 0,
 			NumServices:   6,
 		},

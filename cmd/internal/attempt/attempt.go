@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -67,12 +68,11 @@ type Config struct {
 	Began func(restarted bool) error
 	// Missed, if set, is called once if the output of a job without Work has a gap, by any goroutine.
 	Missed func(gap error)
-	// Doubted, if set, is told of a gap that the job is trying to fill, because it may be killed meanwhile. If it has
-	// succeeded, a call with nil follows.
-	Doubted func(gap error)
-	// Lagging, if set, is like Doubted for the time in which Console is too slow. Any goroutine may call it, but one at a
-	// time. If no call with nil has followed, lines may be lost that are older than a checkpoint.
-	Lagging func(gap error)
+	// Recall and Note, if set, carry the Progress of a job without Work from one attempt to the next. Recall is called
+	// after Began, unless the guests have booted. Note is called by any goroutine, but never during a write to Console.
+	// It must first make sure that what has been written there outlasts a crash.
+	Recall func() Earlier
+	Note   func(Progress) error
 
 	Console    io.Writer                        // gets whole lines
 	RawConsole bool                             // keep the escape sequences in them
@@ -125,7 +125,8 @@ func Run(ctx context.Context, cfg Config) (result Result, err error) {
 	}
 	watching, stop := context.WithCancel(ctx)
 	w := newWatcher(cfg, a.cluster)
-	w.firstEpoch = a.firstEpoch
+	w.recall(a.restarted, a.firstEpoch)
+	stopNoting := w.keepNoting(ctx)
 	var watcher sync.WaitGroup
 	watcher.Go(func() { w.run(watching) })
 	result, err = a.follow(ctx, w)
@@ -134,15 +135,18 @@ func Run(ctx context.Context, cfg Config) (result Result, err error) {
 	if err == nil && a.Work == nil {
 		result, err = a.judgeOutput(ctx, w, result)
 	}
-	w.writeBegunLines()
-	return result, err
+	if err != nil || result.Outcome != Paused || a.Work != nil || a.fate == abandoned {
+		w.writeBegunLines()
+	}
+	return result, cmp.Or(err, stopNoting())
 }
 
 // attempt is the state of Run. One goroutine uses it.
 type attempt struct {
 	Config
 	cluster     string
-	firstEpoch  uint64    // see watcher
+	firstEpoch  uint64    // after the checkpoint that it continues, and not after its start; 0: unknown
+	restarted   bool      // the guests have not booted
 	begun       time.Time // when the guests began to run
 	interrupted bool      // before that
 	cramped     bool      // the latest try to bring them up has found the nodes too small
@@ -152,14 +156,12 @@ type attempt struct {
 	first *api.Cluster  // as it was seen first
 	saved bool          // the cluster has a checkpoint of this attempt
 
-	leaving   bool   // by the latest look, the guests are being taken off their nodes, or have been
-	fate      fate   // of the guests, when the job leaves
-	savedIn   uint64 // epoch in which the incarnation began that the job's latest checkpoint has saved; 0: unknown
-	stoppedIn uint64 // likewise for the one that is stopped
+	leaving bool   // by the latest look, the guests are being taken off their nodes, or have been
+	fate    fate   // of the guests, when the job leaves
+	latest  uint64 // epoch in which their latest incarnation began, as far as it is known
 
 	terminated time.Time // when the job was told to terminate, or learnt of its eviction
 	overdue    bool      // it has used up its time for the consoles; see untilLeaving
-	suspected  error     // a gap in them that it is trying to fill
 
 	waitsWith string // the checkpoint with which the coordinator has taken the cluster off a node that leaves
 
@@ -275,7 +277,7 @@ func (a *attempt) bringUp(ctx context.Context) error {
 
 // began returns an error that is not retryable, because another attempt would fare no better.
 func (a *attempt) began(restarted bool) error {
-	if a.Began == nil {
+	if a.restarted = restarted; a.Began == nil {
 		return nil
 	}
 	err := a.Began(restarted)
@@ -388,9 +390,7 @@ func (a *attempt) askEnd(ctx context.Context) {
 
 func (a *attempt) note(c *api.Cluster) {
 	a.first, a.waitsWith = cmp.Or(a.first, c), cmp.Or(c.GetWaitsWith(), a.waitsWith)
-	if a.leaving, a.stoppedIn = isLeaving(c), 0; a.leaving {
-		a.stoppedIn = c.GetIncarnationEpoch()
-	}
+	a.leaving, a.latest = isLeaving(c), max(a.latest, c.GetIncarnationEpoch())
 	a.cost = time.Duration(c.GetSchedule().GetBoundMs()) * time.Millisecond
 	a.saved = a.saved || c.GetSchedule().GetLastUnixNs() != a.first.GetSchedule().GetLastUnixNs()
 	s := c.GetSchedule()
@@ -484,14 +484,17 @@ func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 			a.Notice("the last checkpoint has failed: %v", cmp.Or(last, err, ctx.Err()))
 		}
 		answered := a.look(context.WithoutCancel(ctx)) != nil // an automatic one may have succeeded meanwhile
-		if a.leaving || mayHaveStopped && !answered {
-			a.fate = stopped // the answer was lost, or a node has left first
-		} else if req.ThenStop {
+		switch {
+		case a.leaving: // the answer was lost, or a node has left first
+			a.fate = stopped
+		case mayHaveStopped && !answered: // and they may have been replaced before that
+			a.fate, a.latest = stopped, math.MaxUint64
+		case req.ThenStop:
 			a.fate = abandoned
 		}
 		return
 	}
-	a.saved, a.savedIn = true, result.GetCheckpoint().GetSince()
+	a.saved, a.latest = true, max(a.latest, result.GetCheckpoint().GetSince())
 	a.Notice("took %s in %s", result.GetCheckpoint().GetId(), time.Since(asked).Round(time.Millisecond))
 	for _, warning := range result.GetCheckpoint().GetWarnings() {
 		a.Notice("warning: %s", warning)
@@ -500,9 +503,7 @@ func (a *attempt) save(ctx context.Context, w *watcher, why Warning) {
 		a.Notice("it was not final, so the next attempt may repeat some work: %s", why)
 	}
 	ended := result.GetCheckpoint().GetStopped()
-	if ended {
-		a.stoppedIn = a.savedIn
-	} else if req.ThenStop { // the next leader completes a stop that its predecessor has begun
+	if !ended && req.ThenStop { // the next leader completes a stop that its predecessor has begun
 		a.look(context.WithoutCancel(ctx))
 	}
 	if ended || a.leaving {

@@ -16,10 +16,11 @@ const (
 	deadSilence = 5 * time.Second
 )
 
-var errBacklog = fault.New(fault.NoSpace, "the job had to leave before its output had taken all lines of the consoles")
+// errCut ends a stream for which the job has no more time.
+var errCut = fault.New(fault.Deadline, "the job has to leave")
 
-// backlog follows the streams that copy consoles. One that is open delivers a stopped guest's console to its end, also
-// if the node does not keep it. That takes time if the job's own output is slow, as a pipe may be.
+// backlog follows the streams that copy consoles. One that is open delivers a stopped guest's console to its end. That
+// takes time if the job's own output is slow, as a pipe may be.
 type backlog struct {
 	needed atomic.Int32 // streams, at the latest look
 	open   atomic.Int32 // streams
@@ -59,9 +60,9 @@ func isLeaving(c *api.Cluster) bool {
 	return c.GetWaitsWith() != "" || c.GetDesiredState() == api.ClusterState_CLUSTER_STATE_STOPPED
 }
 
-// awaitStreams comes before the guests are stopped, if their consoles are the job's output, because older agents keep
-// none. It gives the watcher time to open streams that have broken: after a change of the leading coordinator, one look
-// fails and the next does it.
+// awaitStreams comes before the guests are stopped, if their consoles are the job's output, because none can be opened
+// after that. It gives the watcher time to open streams that have broken: after a change of the leading coordinator,
+// one look fails and the next does it.
 func (a *attempt) awaitStreams(ctx context.Context, w *watcher) {
 	if a.Work != nil {
 		return
@@ -75,7 +76,7 @@ func (a *attempt) awaitStreams(ctx context.Context, w *watcher) {
 }
 
 // awaitBacklog lets the consoles of guests that were saved and stopped be copied to their ends, if they are the job's
-// output. The next attempt will not print those lines again.
+// output. There may be no next attempt that prints the rest.
 func (a *attempt) awaitBacklog(ctx context.Context, w *watcher) {
 	if a.Work != nil || a.fate != stopped {
 		return
@@ -84,6 +85,5 @@ func (a *attempt) awaitBacklog(ctx context.Context, w *watcher) {
 	defer stop()
 	if w.backlog.await(ctx, deadSilence, func() bool { return w.backlog.open.Load() == 0 }) {
 		w.backlog.cut.Store(true)
-		a.suspect(w, errBacklog) // already here, because an output that blocks keeps the watcher from stopping
 	}
 }

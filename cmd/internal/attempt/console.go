@@ -29,29 +29,22 @@ type console struct {
 
 	stop context.CancelFunc // ends the goroutine that copies
 	done chan struct{}      // closed when it has ended; nil before the first
-	of   incarnation
 	flow flow
 
-	reading // belongs to that goroutine while it runs
+	epoch   uint64 // in which the incarnation began whose console is being copied
+	off     bool   // by the latest look, it has powered off
+	reading        // belongs to that goroutine while it runs
 }
 
-// incarnation says whose console is being copied.
-type incarnation struct {
-	epoch    uint64
-	node     string
-	replaced bool // another one has followed it
-	behind   bool // then its console was still delivering when the copying ended
-}
-
-// reading says how far the console of one incarnation has been copied.
+// reading says how far the console of one incarnation has been read.
 type reading struct {
-	offset   uint64
-	pace     pace
-	line     []byte // incomplete
+	at       Position // it is in an earlier incarnation while the lines come from the checkpoint
+	resumed  bool     // those have all been read
+	offset   uint64   // in this incarnation
+	line     []byte   // incomplete
 	exits    exitFinder
-	drained  bool // the guest has ended, and its node has sent all its output
+	drained  bool // its node has sent all its output
 	complete bool // likewise, and it has ended by itself, so its last line has been dealt with
-	hasLines bool // its first line has ended
 	hasTold  bool // it has printed its status
 }
 
@@ -61,11 +54,10 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 	if g.GetEpoch() == 0 { // the guest's node has not answered
 		return true
 	}
-	if c.turnTo(ctx, conn, g.GetEpoch(), g.GetNode()); ctx.Err() != nil {
+	if c.turnTo(ctx, g.GetEpoch()); ctx.Err() != nil || g.GetEpoch() != c.epoch {
 		return true
 	}
-	if c.isCopying() {
-		c.lags.age(c)
+	if c.off = isOff(g); c.isCopying() {
 		return true
 	}
 	if c.complete {
@@ -92,53 +84,33 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 // attempt began has none.
 func (c *console) noteEnd(g *api.GuestStatus, found bool) {
 	if g.GetState() == api.GuestState_GUEST_STATE_DEAD && (found || isOff(g)) {
-		c.missStatus(exitHead)
 		c.flush()
-		c.lags.forget(c)
 		c.drained, c.complete = true, true
 	}
 }
 
-// turnTo goes over to another incarnation of the guest, unless ctx ends first.
-func (c *console) turnTo(ctx context.Context, conn Conn, epoch uint64, node string) {
-	if epoch == c.of.epoch {
+// turnTo goes over to a later incarnation of the guest, unless ctx ends first. A stream that still delivers may end,
+// because the checkpoint has only the end of the console, and nothing that a failing guest has printed after it.
+func (c *console) turnTo(ctx context.Context, epoch uint64) {
+	if epoch <= c.epoch {
 		return
 	}
-	if c.of.epoch != 0 && c.Work == nil {
-		if c.copyReplaced(ctx, conn); ctx.Err() != nil {
+	if c.epoch != 0 && c.Work == nil {
+		limited, cancel := context.WithTimeout(ctx, max(c.Patience, callBudget))
+		defer cancel()
+		cut := c.flow.await(limited, time.Second, func() bool { return !c.isCopying() })
+		if c.halt(); ctx.Err() != nil {
 			return
 		}
-		c.missStatus(exitBegun)
-		c.writeBegunLine()
+		c.leave(cut)
 	}
 	c.halt()
-	c.of, c.reading = incarnation{epoch: epoch, node: node}, reading{}
-}
-
-// copyReplaced copies the rest for a guest that has been replaced, as by a drain, because the next incarnation does
-// not print it. If its node has been lost, the job goes on without, unless it is known to lag.
-func (c *console) copyReplaced(ctx context.Context, conn Conn) {
-	limited, cancel := context.WithTimeout(ctx, max(c.Patience, callBudget))
-	defer cancel()
-	cut := c.flow.await(limited, time.Second, func() bool { return !c.isCopying() })
-	c.halt()
-	c.of.replaced, c.of.behind = true, c.of.behind || cut
-	for more := !cut; more; { // also if its stream has ended, because a rollback in place cuts that short
-		from := c.offset
-		found, err := c.copyRest(limited, conn)
-		more = err != nil && c.offset > from
-		c.of.behind = !found && (c.of.behind || more)
-	}
-	if ctx.Err() != nil {
-		return
-	}
-	if c.of.behind {
-		c.miss(errBacklog)
-	} else if !c.drained && c.lags.has(c) {
-		c.miss(fault.New(fault.NoSpace, "guest %s was replaced while its output was behind, and its node has not "+
-			"delivered the rest", c.guest))
-	}
-	c.lags.forget(c)
+	c.epoch, c.off, c.reading = epoch, false, reading{}
+	c.change(func(m *Mark) {
+		if m.Epoch >= epoch { // it is that of an earlier cluster with this name
+			*m = Mark{Position: Position{Epoch: epoch}}
+		}
+	})
 }
 
 func (c *console) isCopying() bool {
@@ -191,31 +163,39 @@ func cutShort(err error) bool {
 
 // copy copies the console from offset on, until it ends.
 func (c *console) copy(ctx context.Context, conn Conn, follow bool) (err error) {
-	req := &api.ConsoleRequest{Cluster: c.cluster, Guest: c.guest, Offset: c.offset, Follow: follow, Epoch: c.of.epoch}
-	if c.of.replaced {
-		req.ReplacedOn = c.of.node
+	if !c.resumed && c.Work == nil {
+		if err := c.resume(ctx, conn); err != nil {
+			return err
+		}
 	}
-	c.offset, err = remote.ReadConsole(ctx, conn, req, func(data []byte, gap remote.Gap) error {
+	req := &api.ConsoleRequest{Cluster: c.cluster, Guest: c.guest, Offset: c.offset, Follow: follow, Epoch: c.epoch}
+	_, err = remote.ReadConsole(ctx, conn, req, func(data []byte, gap remote.Gap) error {
 		if err := gap.Err(c.guest); err != nil {
 			c.miss(err)
 		}
-		if len(data) > 0 && c.backlog.cut.Load() {
-			c.miss(errBacklog)
-			return errBacklog
+		err := c.take(Position{c.epoch, c.offset + gap.Skipped}, data)
+		if err == nil {
+			c.offset = c.at.Offset
 		}
-		if len(data) > 0 {
-			c.backlog.write(func() { c.flow.write(func() { c.addTimed(data) }) })
-		}
-		return nil
+		return err
 	})
-	if err == nil && !follow {
-		c.lags.forget(c)
-	}
 	return err
+}
+
+// take copies a piece of the console, unless the job has no time for it.
+func (c *console) take(from Position, data []byte) error {
+	if len(data) > 0 && c.backlog.cut.Load() {
+		return errCut
+	}
+	if c.at = from; len(data) > 0 {
+		c.backlog.write(func() { c.flow.write(func() { c.add(data) }) })
+	}
+	return nil
 }
 
 func (c *console) add(data []byte) {
 	for part := range bytes.Lines(data) {
+		c.at.Offset += uint64(len(part))
 		if c.line = append(c.line, part...); !bytes.HasSuffix(part, []byte("\n")) && len(c.line) < maxLine {
 			return
 		}
@@ -234,24 +214,28 @@ func (c *console) flush() {
 	}
 }
 
-// writeBegunLine is for a line of which the next incarnation has only the rest.
+// hasBegunStatus reports whether the guest may be in the middle of the line with its status.
+func (c *console) hasBegunStatus() bool {
+	return !c.hasTold && exitBegun.MatchString(c.exits.begun+string(c.line))
+}
+
+// writeBegunLine is for a line that nobody may complete.
 func (c *console) writeBegunLine() {
-	if len(c.line) > 0 {
+	if len(c.line) > 0 && !c.isCopied() {
 		c.write(strings.TrimRight(string(c.line), "\r"))
 	}
 }
 
-// endLine copies a line, unless it is nothing but the guest's status.
+// endLine copies a line, unless the output has it already, or it is nothing but the guest's status.
 func (c *console) endLine() {
-	if !c.hasLines {
-		c.hasLines = true
-		c.missStatus(exitTail)
-	}
 	line := string(bytes.TrimRight(c.line, "\r\n"))
 	c.line = c.line[:0]
 	status, found := c.exits.scan(line)
-	if !found || line != fmt.Sprint(exitWord, status) {
-		c.write(line)
+	if !c.isCopied() {
+		if !found || line != fmt.Sprint(exitWord, status) {
+			c.write(line)
+		}
+		c.change(func(m *Mark) { m.Position = c.at })
 	}
 	if found {
 		c.hasTold = true

@@ -41,12 +41,9 @@ var (
 	// printCommand ends with a command that prints what follows.
 	printCommand = regexp.MustCompile(`\b(?:echo|printf)\s+["']?$`)
 
-	// A last checkpoint may cut the line with the status. Then either the console ends with exitHead, or that of the next
-	// attempt begins with exitTail. Shorter parts would match ordinary output. exitBegun also matches a line that may
-	// lack only digits or its end.
-	exitHead  = regexp.MustCompile(`fermata-(?:e|ex|exi|exit\s*)?$`)
+	// exitBegun matches the beginning of the line with a status, of which a checkpoint may have cut off the rest. A
+	// shorter part would match ordinary output.
 	exitBegun = regexp.MustCompile(`fermata-(?:e|ex|exi|exit[\s\d]*)?$`)
-	exitTail  = regexp.MustCompile(`^(?:ermata|rmata|mata|ata|ta|a)?-exit\s+\d{1,3}\s*$`)
 )
 
 // exitFinder finds the line with which a guest ends its job, on a console that the guest's programs share with its

@@ -31,7 +31,7 @@ func (o *oneChunk) Console(
 	_ context.Context, req *api.ConsoleRequest, _ ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
 	switch late := o.late != nil && req.GetGuest() == guests[1]; {
-	case req.GetOffset() > 0 || late && req.GetFollow():
+	case req.GetSaved() || req.GetOffset() > 0 || late && req.GetFollow():
 		return &oneChunk{}, nil
 	case late:
 		chunk, err := o.late()

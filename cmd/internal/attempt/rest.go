@@ -11,155 +11,119 @@ import (
 	"fermata/protocol/wait"
 )
 
-const unread = "%s may lack output: the job could not read it when the guests were stopped"
-
-var errUnread = fault.New(fault.NoSpace, unread, "a console")
-
-// readRest copies what the consoles of the guests' last incarnation have by now. One that cannot be read to its end is
-// a gap, unless its guest has printed its status, or may be gone and delivers nothing. The watcher must have stopped.
-func (a *attempt) readRest(ctx context.Context, w *watcher) {
-	if a.fate == stopped && w.lacks(func(c *console) bool { return !c.drained }) {
-		a.suspect(w, errUnread)
-	}
+// readRest copies what the consoles have by now, and returns the result with the status that they show. Only a job that
+// has copied all of them succeeds. The watcher must have stopped.
+func (a *attempt) readRest(ctx context.Context, w *watcher, result Result) (Result, error) {
 	ctx, stop := a.untilLeaving(ctx)
 	defer stop()
-	a.catchUp(ctx, w)
-	var required, optional []*console
-	for _, c := range w.inOrder() {
-		switch {
-		case c.complete || c.drained && a.fate == stopped:
-			w.lags.forget(c)
-		case c.hasTold || a.fate == abandoned:
-			optional = append(optional, c)
-		default:
-			required = append(required, c)
-		}
+	if len(w.consoles) == 0 {
+		w.forEach(a.look(ctx), func(*console, *api.GuestStatus) {})
 	}
-	patience := a.Patience
-	for _, c := range append(required, a.glanceAt(ctx, optional)...) {
-		if gap := a.readOut(ctx, c, patience); gap != nil {
-			w.miss(gap)
-			patience = 0
-		}
+	if a.fate != stopped {
+		a.glanceAt(ctx, w)
 	}
-	a.endLines(w)
+	status, told := w.toldStatus()
+	switch {
+	case status != 0:
+	case !told && result.Outcome != Finished:
+		a.leaveRest(w)
+		return result, nil
+	case a.fate != stopped:
+		unread := a.readOut(ctx, w)
+		for _, c := range w.inOrder() {
+			c.flush() // the guest may still be printing its status
+		}
+		if status, _ = w.toldStatus(); status == 0 && unread != nil {
+			return Result{}, unread
+		}
+	case slices.ContainsFunc(w.inOrder(), a.mayGoOn): // the next attempt finds the status in the checkpoint
+		a.leaveRest(w)
+		return Result{Outcome: Paused, Interrupted: !a.terminated.IsZero() && !result.Evicted, Evicted: result.Evicted}, nil
+	}
+	return Result{Outcome: Finished, Status: status, Evicted: result.Evicted}, nil
 }
 
-// settleLags replaces readRest for a job that has failed with a status. It looks whether consoles still lag.
-func (a *attempt) settleLags(ctx context.Context, w *watcher) {
-	a.glanceAt(ctx, slices.DeleteFunc(w.inOrder(), func(c *console) bool { return !w.lags.has(c) }))
-}
+// lacks reports whether a console may have lines that the job has not copied.
+func (a *attempt) lacks(c *console) bool { return !c.hasTold && (!c.drained || c.epoch < a.latest) }
 
-// lacks reports whether the watcher knows no console, or such a one whose guest has not printed its status.
-func (w *watcher) lacks(such func(*console) bool) bool {
-	return len(w.consoles) == 0 || slices.ContainsFunc(w.inOrder(), func(c *console) bool { return !c.hasTold && such(c) })
-}
+// mayGoOn reports whether the job needs more of a console before it can succeed.
+func (a *attempt) mayGoOn(c *console) bool { return a.lacks(c) || c.hasBegunStatus() }
 
-// catchUp turns to the last incarnation of the guests, which the watcher may not have seen.
-func (a *attempt) catchUp(ctx context.Context, w *watcher) {
-	if !w.lacks(func(c *console) bool { return !c.complete || a.fate == stopped }) {
+// glanceAt copies consoles that may be gone. It goes on after a second only with those that deliver.
+func (a *attempt) glanceAt(ctx context.Context, w *watcher) {
+	all := slices.DeleteFunc(w.inOrder(), func(c *console) bool { return c.complete })
+	if len(all) == 0 {
 		return
 	}
-	epoch := max(a.savedIn, a.stoppedIn)
-	isOld := func(c *console) bool { return !c.hasTold && epoch > c.of.epoch }
-	var last *api.Cluster
-	if a.stoppedIn == 0 || w.lacks(isOld) {
-		last = a.lastLook(ctx)
-		epoch = max(epoch, last.GetIncarnationEpoch()) // an older coordinator says 0
+	for _, c := range all {
+		c.drained = false // a rollback ends a stream, too
 	}
-	if w.lacks(isOld) {
-		if a.fate == stopped {
-			a.suspect(w, errUnread)
-		}
-		_ = a.call(ctx, func(conn Conn) error { // the consoles tell
-			w.forEach(last, func(c *console, _ *api.GuestStatus) {
-				if isOld(c) {
-					c.missSkipped(last)
-					c.turnTo(ctx, conn, epoch, "")
-				}
-			})
-			return nil
-		})
-	}
-	unknown := a.fate == stopped && a.stoppedIn == 0 && !a.leaving && last == nil
-	if a.fate != abandoned && w.lacks(func(c *console) bool { return unknown || isOld(c) || c.of.replaced }) {
-		w.miss(errUnread)
-	} else if slices.ContainsFunc(w.inOrder(), func(c *console) bool { return c.of.behind }) {
-		w.miss(errBacklog)
-	}
-}
-
-// lastLook is look, but tries again if the guests were stopped.
-func (a *attempt) lastLook(ctx context.Context) (last *api.Cluster) {
-	since := time.Now()
-	_ = wait.Until(ctx, a.Poll, func() (bool, error) { // last tells
-		last = a.look(ctx)
-		return last != nil || a.fate != stopped || time.Since(since) > callBudget, nil
-	})
-	return last
-}
-
-// glanceAt copies consoles that may be gone, for a second. It returns those that have more, and have told no status.
-func (a *attempt) glanceAt(ctx context.Context, all []*console) (behind []*console) {
-	if len(all) == 0 {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	limited, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	behind = make([]*console, len(all))
-	_ = a.call(ctx, func(conn Conn) error { // without a coordinator, none delivers
+	_ = a.call(limited, func(conn Conn) error { // without a coordinator, none delivers
 		var reading sync.WaitGroup // together, because one node may hang
-		for i, c := range all {
+		for _, c := range all {
 			reading.Go(func() {
-				from := c.offset
-				if _, err := c.copyRest(ctx, conn); err != nil && c.offset > from && !c.hasTold {
-					behind[i] = c
+				for within := limited; ; within = ctx {
+					from := c.mark()
+					if err := c.readOn(within, conn, a.latest); err == nil || c.hasTold || c.mark() == from {
+						return
+					}
 				}
 			})
 		}
 		reading.Wait()
 		return nil
 	})
-	return slices.DeleteFunc(behind, func(c *console) bool { return c == nil })
 }
 
-// readOut copies the rest of a console, or returns its gap. It gives up when it has made no progress for so long.
-func (a *attempt) readOut(ctx context.Context, c *console, patience time.Duration) (gap error) {
-	offset, since, found := c.offset, time.Now(), false
-	err := wait.Until(ctx, a.Poll, func() (bool, error) {
-		err := a.call(ctx, func(conn Conn) (err error) {
-			found, err = c.copyRest(ctx, conn)
-			return err
-		})
-		if c.offset > offset {
-			offset, since = c.offset, time.Now()
-		}
-		if err == nil || time.Since(since) >= patience {
-			return true, err
-		}
-		return false, nil
-	})
-	switch {
-	case !found && c.backlog.cut.Load():
-		return errBacklog
-	case a.fate == stopped && !found:
-		return fault.New(fault.NoSpace, unread, "the console of guest "+c.guest)
-	case err != nil:
-		return fault.New(fault.Aborted, "the last output of guest %s cannot be read: %v", c.guest, err)
+// readOn copies what the latest incarnation of a guest has printed by now.
+func (c *console) readOn(ctx context.Context, conn Conn, latest uint64) (err error) {
+	c.turnTo(ctx, latest)
+	c.drained, err = c.copyRest(ctx, conn)
+	if c.drained = c.drained || err == nil && c.off; !c.drained && err == nil {
+		return fault.New(fault.NotFound, "its node does not have it")
 	}
-	return nil
+	return err
 }
 
-// endLines deals with the last lines of guests that have not ended by themselves. If a status has ended the job, they
-// may still be printing theirs. Otherwise a checkpoint may have cut them.
-func (a *attempt) endLines(w *watcher) {
-	_, told := w.toldStatus()
-	for _, c := range w.inOrder() {
-		if told && a.fate != stopped {
-			c.flush()
-		} else {
-			c.missStatus(exitBegun)
+// readOut copies the consoles of a job that is about to succeed. It gives up when it has made no progress for Patience.
+func (a *attempt) readOut(ctx context.Context, w *watcher) (unread error) {
+	since := time.Now()
+	err := wait.Until(ctx, a.Poll, func() (bool, error) {
+		a.look(ctx) // the guests may have been replaced
+		unread = nil
+		for _, c := range w.inOrder() {
+			if !a.lacks(c) {
+				continue
+			}
+			from := c.mark()
+			if err := a.call(ctx, func(conn Conn) error { return c.readOn(ctx, conn, a.latest) }); err != nil {
+				unread = fault.New(fault.Aborted, "the last output of guest %s cannot be read: %v", c.guest, err)
+			}
+			if c.mark() != from {
+				since = time.Now()
+			}
 		}
+		return unread == nil || time.Since(since) >= a.Patience, nil
+	})
+	if unread == nil && slices.ContainsFunc(w.inOrder(), a.lacks) {
+		return fault.Wrap(fault.Aborted, err, "the last output of the guests cannot be read")
+	}
+	return unread
+}
+
+// leaveRest leaves to the next attempt what this one has not copied. Without a last checkpoint, the guests print most
+// of that again.
+func (a *attempt) leaveRest(w *watcher) {
+	if a.fate == abandoned {
+		return
+	}
+	for _, c := range w.inOrder() {
+		c.leave(a.lacks(c))
+	}
+	if slices.ContainsFunc(w.inOrder(), a.lacks) {
+		a.Notice("the job may not have copied all lines of the consoles; the next job in this directory prints the rest")
 	}
 }
 

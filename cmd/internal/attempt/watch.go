@@ -24,8 +24,7 @@ type ending struct {
 // watcher looks at a cluster, and copies the consoles of its guests.
 type watcher struct {
 	Config
-	cluster    string
-	firstEpoch uint64 // after the checkpoint that this attempt continues, and not after its start; 0: unknown
+	cluster string
 
 	seen  chan *api.Cluster // gets the cluster after each look, unless the previous one is still there
 	ended chan ending       // gets the first ending
@@ -35,9 +34,10 @@ type watcher struct {
 	resets   map[string]uint64   // by guest, at the previous look; only run uses it
 	consoles map[string]*console // by guest; it belongs to run until that returns
 
-	writing sync.Mutex // serialises writes to Console
-	backlog backlog
-	lags    *lags
+	writing  sync.Mutex // serialises the calls of Console and Note
+	progress Progress   // guarded by writing
+	hadGap   bool       // see Earlier
+	backlog  backlog
 
 	mu     sync.Mutex
 	told   bool  // a guest has printed its status; guarded by mu
@@ -48,7 +48,7 @@ type watcher struct {
 func newWatcher(cfg Config, cluster string) *watcher {
 	return &watcher{
 		Config: cfg, cluster: cluster, seen: make(chan *api.Cluster, 1), ended: make(chan ending, 1),
-		resets: map[string]uint64{}, consoles: map[string]*console{}, lags: newLags(cfg.Lagging),
+		resets: map[string]uint64{}, consoles: map[string]*console{}, progress: Progress{Guests: map[string]Mark{}},
 	}
 }
 
@@ -128,7 +128,7 @@ func (w *watcher) forEach(c *api.Cluster, do func(*console, *api.GuestStatus)) {
 	all.Wait()
 }
 
-// writeBegunLines comes last, because the next attempt has only the rest of a line.
+// writeBegunLines comes last, unless a next attempt is going to print those lines whole.
 func (w *watcher) writeBegunLines() {
 	for _, c := range w.inOrder() {
 		c.writeBegunLine()
@@ -155,7 +155,7 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, answered func()) error
 		}
 		var needed atomic.Int32
 		w.forEach(c, func(console *console, g *api.GuestStatus) {
-			if console.missSkipped(c); console.keepCopying(ctx, conn, g, &copying) {
+			if console.keepCopying(ctx, conn, g, &copying) {
 				needed.Add(1)
 			}
 		})
@@ -170,7 +170,7 @@ func (w *watcher) watchOn(ctx context.Context, conn Conn, answered func()) error
 		if ended {
 			// A guest may have printed a status just before it powered off.
 			for _, g := range c.GetGuests() {
-				if isLeaving(c) && w.consoles[g.Name].isCopying() { // its node may not keep the rest
+				if isLeaving(c) && w.consoles[g.Name].isCopying() { // no other stream could get the rest
 					continue
 				}
 				if err := w.consoles[g.Name].finish(ctx, conn, g); err != nil && e.err == nil {

@@ -1,7 +1,6 @@
 package batch
 
 import (
-	"cmp"
 	"errors"
 	"io/fs"
 
@@ -14,10 +13,6 @@ import (
 // no attempt that continues them ends with status 0.
 const gapNote = "gap.json"
 
-// lagNote counts as a gapNote. It exists while the job's output is behind the consoles. It is a file of its own, so
-// that a job which catches up does not remove the note of a gap.
-const lagNote = "lag.json"
-
 // gaps is what an attempt knows of missing output.
 type gaps struct {
 	earlier string // the note that it has found when it continued a checkpoint
@@ -28,22 +23,6 @@ type gaps struct {
 func (r *runner) noteGap(gap error) {
 	if jobstate.Save(r.notes, gapNote, gap.Error()) != nil {
 		r.gaps.unnoted = gap
-	}
-}
-
-// noteDoubt writes the note for a gap that may still be filled, or takes it back if gap is nil.
-func (r *runner) noteDoubt(gap error) { r.noteForNow(gapNote, gap) }
-
-// noteLag is noteDoubt for the lagNote.
-func (r *runner) noteLag(gap error) { r.noteForNow(lagNote, gap) }
-
-func (r *runner) noteForNow(name string, gap error) {
-	switch {
-	case r.gaps.earlier != "": // that note stays
-	case gap == nil:
-		r.forgetNote(name)
-	default:
-		_ = jobstate.Save(r.notes, name, gap.Error()) // unless the job is killed, noteGap follows if it is one
 	}
 }
 
@@ -61,8 +40,7 @@ func (r *runner) noteGapAgain() {
 func (r *runner) recallGap(restarted bool) {
 	if !restarted {
 		r.forgetNote(gapNote)
-		r.forgetNote(lagNote)
-	} else if r.gaps.earlier = cmp.Or(r.readGap(gapNote), r.readGap(lagNote)); r.gaps.earlier != "" {
+	} else if r.gaps.earlier = r.readGap(); r.gaps.earlier != "" {
 		r.env.Notice("the work goes on, but cannot end with status 0, because in an earlier attempt %s", r.gaps.earlier)
 		r.env.Notice("if a line with fermata-exit was lost, this job waits for it in vain; %s", anew)
 	}
@@ -77,12 +55,12 @@ func (r *runner) statusAfterGap() int {
 	return fault.NoSpace.ExitCode()
 }
 
-// readGap returns a note, or "" if there is none.
-func (r *runner) readGap(name string) string {
+// readGap returns the note, or "" if there is none.
+func (r *runner) readGap() string {
 	if r.script.Command != nil {
 		return ""
 	}
-	gap, err := jobstate.Load[string](r.notes, name)
+	gap, err := jobstate.Load[string](r.notes, gapNote)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) { // then none could be written either
 		return ""
 	} else if err != nil {

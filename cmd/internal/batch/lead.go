@@ -119,13 +119,11 @@ func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, err
 		Dial:    func(ctx context.Context) (attempt.Conn, error) { return remote.Dial(ctx, target) },
 		Request: &r.request, End: r.end, Warnings: warnings,
 		Margin: r.margin, Stay: r.atWalltime == atIgnore, Patience: r.patience, Poll: 2 * time.Second,
-		Requeued: r.requeued, Began: r.began, Missed: r.noteGap, Doubted: r.noteDoubt,
+		Requeued: r.requeued, Began: r.began, Missed: r.noteGap, Recall: r.recallProgress, Note: r.noteProgress,
 		Console: consoles{r}, RawConsole: r.rawConsole, Notice: r.env.Notice,
 	}
 	if r.script.Command != nil {
 		r.configureScript(&cfg, target, held.site)
-	} else {
-		cfg.Lagging = r.noteLag
 	}
 	defer r.guardCache(ctx)()
 	defer r.noteGapAgain()

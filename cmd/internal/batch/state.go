@@ -72,7 +72,7 @@ func (r *runner) takeNotes(restarted bool) {
 func (r *runner) forgetState(succeeded bool) {
 	var keep []string
 	if !succeeded {
-		keep = append(r.script.Journals(), gapNote, lagNote)
+		keep = append(r.script.Journals(), gapNote, progressNote)
 		if r.key != r.id {
 			keep = append(keep, allocationNote, bootedNote, privateNote, givenNote)
 		}
@@ -125,8 +125,3 @@ func (r *runner) closeStreams() (err error) {
 	}
 	return err
 }
-
-// consoles passes the lines of consoles to the stream that the job opens once its guests run.
-type consoles struct{ *runner }
-
-func (c consoles) Write(line []byte) (int, error) { return c.streams[0].Write(line) }

@@ -48,7 +48,6 @@ var saidOnce = []struct {
 		"imageio/vfs/os.go":                              "serves the commits of the repository",
 		"nodeagent/tier/held.go":                         "renames within an open directory",
 		"nodeagent/basecache/basecache.go":               "renames a directory",
-		"nodeagent/internal/consolelog/shelf.go":         "moves the output of another program",
 		"cmd/internal/container/cache/cache.go":          "renames a directory",
 		"cmd/internal/container/cache/boot.go":           "renames a symbolic link",
 		"cmd/internal/container/cache/refill.go":         "moves the output of a conversion",

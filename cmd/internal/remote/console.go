@@ -45,13 +45,29 @@ func ReadConsole(
 		} else if err != nil {
 			break
 		}
-		if req.GetReplacedOn() != "" && chunk.GetEpoch() != req.GetEpoch() { // it is that of the present incarnation
-			return end, fault.New(fault.NotFound, "node %s is too old to keep consoles", req.GetReplacedOn())
-		}
 		skipped := max(end, chunk.GetOffset()) - end // agents of earlier versions send no offset
 		if end += skipped + uint64(len(chunk.GetData())); each != nil {
 			err = each(chunk.GetData(), Gap{skipped, chunk.GetIncomplete()})
 		}
 	}
 	return end, err
+}
+
+// ReadSavedConsole passes the chunks of a guest's api.SavedConsole to each, until they end or each fails. An older
+// agent has none.
+func ReadSavedConsole(
+	ctx context.Context, op api.OperatorClient, cluster, guest string, epoch uint64, each func(*api.ConsoleChunk) error,
+) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := op.Console(ctx, &api.ConsoleRequest{Cluster: cluster, Guest: guest, Epoch: epoch, Saved: true})
+	for err == nil {
+		var chunk *api.ConsoleChunk
+		if chunk, err = stream.Recv(); errors.Is(err, io.EOF) || err == nil && chunk.GetSavedIn() == 0 {
+			return nil
+		} else if err == nil {
+			err = each(chunk)
+		}
+	}
+	return err
 }

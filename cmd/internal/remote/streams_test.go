@@ -109,13 +109,16 @@ func TestReadConsole_KnowsWhereToContinue(t *testing.T) {
 	}
 }
 
-func TestReadConsole_RefusesAnotherIncarnationThanTheReplacedOne(t *testing.T) {
-	for epoch, want := range map[uint64]uint64{7: 2, 0: 0} { // older agents name no epoch
-		chunks := []*api.ConsoleChunk{{Data: []byte("ab"), Epoch: epoch}}
-		op := oneConsole{stream: &scripted[api.ConsoleChunk]{end: io.EOF, messages: chunks}}
-		next, err := ReadConsole(t.Context(), op, &api.ConsoleRequest{Epoch: 7, ReplacedOn: "n1"}, nil)
-		if next != want || (err != nil) != (want == 0) {
-			t.Errorf("a chunk of epoch %d: read %d bytes, %v; want %d", epoch, next, err, want)
+func TestReadSavedConsole_IgnoresThePresentConsoleOfAnOlderAgent(t *testing.T) {
+	for savedIn, want := range map[uint64]string{7: "ab", 0: ""} {
+		chunks := []*api.ConsoleChunk{{Data: []byte("ab"), SavedIn: savedIn}}
+		op, got := oneConsole{stream: &scripted[api.ConsoleChunk]{end: io.EOF, messages: chunks}}, ""
+		err := ReadSavedConsole(t.Context(), op, "c", "g", 9, func(c *api.ConsoleChunk) error {
+			got += string(c.GetData())
+			return nil
+		})
+		if got != want || err != nil {
+			t.Errorf("a chunk that was saved in epoch %d: read %q, %v; want %q", savedIn, got, err, want)
 		}
 	}
 }

@@ -91,6 +91,20 @@ func (t *Transcript) Forget() {
 // Unsure reports whether the copy must be kept, because nobody knows whether the destination has all of it.
 func (t *Transcript) Unsure() bool { return t.unsure }
 
+// Sync makes what has been written outlast a crash of the node: in the destination, or else in the copy.
+func (t *Transcript) Sync() error {
+	if t.lost == nil && t.marked {
+		t.lost = t.To.flush() // Linux reports such an error only once
+	}
+	if t.file != nil && !t.broken {
+		t.check(t.file.Sync())
+	}
+	if t.lost == nil && t.broken && t.shown < t.length {
+		return t.failure
+	}
+	return t.lost
+}
+
 // Close shows what is still to be shown. It fails if the destination lacks a part of the stream. It may be repeated.
 func (t *Transcript) Close() error {
 	if !t.closed {

@@ -74,6 +74,21 @@ func TestTranscript_ShowsOutputWithoutItsCopy(t *testing.T) {
 	}
 }
 
+func TestSync_FailsIfNeitherTheDestinationNorTheCopyHasTheStream(t *testing.T) {
+	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
+	must(t, err)
+	defer full.Close()
+	for dir, want := range map[string]error{t.TempDir(): nil, "/dev/null": syscall.ENOSPC} {
+		cfg := configIn(t, dir)
+		cfg.To = transcript.To(full)
+		tr := transcript.Open(cfg)
+		_, err := io.WriteString(tr, "a\n")
+		if must(t, err); !errors.Is(tr.Sync(), want) || tr.Close() == nil {
+			t.Errorf("with notes in %s: %v, want %v", dir, tr.Sync(), want)
+		}
+	}
+}
+
 func TestTranscript_MakesAFileWhole(t *testing.T) {
 	const long = "a preamble that is longer than the output\n"
 	for name, c := range map[string]struct {

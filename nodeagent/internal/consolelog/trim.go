@@ -2,6 +2,7 @@ package consolelog
 
 import (
 	"errors"
+	"io"
 	"os"
 
 	"golang.org/x/sys/unix"
@@ -38,4 +39,36 @@ func Trim(path string, limit int64) error {
 		return &os.PathError{Op: "fallocate", Path: path, Err: err}
 	}
 	return nil
+}
+
+// ReadKept reads output into b from the first byte at or after offset that was not trimmed. It
+// returns the offset of that byte.
+func ReadKept(f *os.File, b []byte, offset int64) (n int, at int64, err error) {
+	for {
+		at, err = nextKept(f, offset)
+		if err != nil {
+			return 0, offset, err
+		}
+		if n, err = f.ReadAt(b, at); n == 0 {
+			return 0, at, err
+		}
+		// If the output was trimmed during the read, b may hold zeros instead.
+		if now, err := nextKept(f, at); err == nil && now == at {
+			return n, at, nil
+		}
+		offset = at
+	}
+}
+
+// nextKept returns the offset of the first byte at or after offset that is not in a hole, or io.EOF
+// if there is none.
+func nextKept(f *os.File, offset int64) (int64, error) {
+	at, err := unix.Seek(int(f.Fd()), offset, unix.SEEK_DATA)
+	switch {
+	case errors.Is(err, unix.ENXIO):
+		return offset, io.EOF
+	case errors.Is(err, unix.EINVAL): // a file system without holes
+		return offset, nil
+	}
+	return at, err
 }

@@ -1,0 +1,122 @@
+package attempt
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"fermata/protocol/fault"
+	"fermata/protocol/wait"
+)
+
+// Position is a place in the console of a guest.
+type Position struct {
+	Epoch  uint64 `json:"epoch"` // in which the incarnation began
+	Offset uint64 `json:"offset_bytes"`
+}
+
+func (p Position) before(q Position) bool {
+	return cmp.Or(cmp.Compare(p.Epoch, q.Epoch), cmp.Compare(p.Offset, q.Offset)) < 0
+}
+
+// Mark says how far the console of a guest has been copied.
+type Mark struct {
+	Position      // of the end of the last line
+	Left     Rest `json:"left,omitzero"`
+}
+
+// Rest is what is known to remain of the console of an incarnation. It matters only if an agent before 0.4.0 saves or
+// restores the guest, so that the checkpoint does not deliver it.
+type Rest struct {
+	Epoch     uint64 `json:"epoch"`
+	Begun     string `json:"begun,omitempty"`      // the last line, which has no end yet
+	CutStatus bool   `json:"cut_status,omitempty"` // that may be the line with the status
+	Unread    bool   `json:"unread,omitempty"`     // there may be more
+}
+
+// Progress says how far the consoles of a job have been copied. The zero value is that of guests that have booted.
+type Progress struct {
+	Guests map[string]Mark `json:"guests,omitempty"`
+	From   uint64          `json:"from_epoch,omitempty"` // the output of other guests counts as copied before this epoch
+}
+
+// Earlier is what earlier attempts have noted.
+type Earlier struct {
+	Progress *Progress // nil: unknown
+	Gap      bool      // one of them has called Missed
+}
+
+// mark returns how far the console has been copied.
+func (c *console) mark() (m Mark) {
+	c.change(func(present *Mark) { m = *present })
+	return m
+}
+
+func (c *console) change(change func(*Mark)) {
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	m, known := c.progress.Guests[c.guest]
+	if !known {
+		m.Epoch = c.progress.From
+	}
+	change(&m)
+	c.progress.Guests[c.guest] = m
+}
+
+// isCopied reports whether an earlier attempt or incarnation has copied what has been read last.
+func (c *console) isCopied() bool { return c.at.Epoch != c.epoch && !c.mark().before(c.at) }
+
+// recall sets the progress with which an attempt begins.
+func (w *watcher) recall(restarted bool, firstEpoch uint64) {
+	if !restarted {
+		return
+	}
+	var earlier Earlier
+	if w.Work == nil && w.Recall != nil {
+		earlier = w.Recall()
+	}
+	if w.hadGap, w.progress.From = earlier.Gap, firstEpoch; earlier.Progress != nil {
+		w.progress.From = earlier.Progress.From
+		maps.Copy(w.progress.Guests, earlier.Progress.Guests)
+	}
+}
+
+// keepNoting notes the progress after each poll. If the job is killed, its next attempt therefore repeats a few lines.
+// stop notes it for the last time, and fails if the next attempt will not know of lines that it is to print.
+func (w *watcher) keepNoting(ctx context.Context) (stop func() error) {
+	if w.Work != nil || w.Note == nil {
+		return func() error { return nil }
+	}
+	var noted map[string]Mark
+	var failed error
+	note := func() (bool, error) {
+		w.writing.Lock()
+		defer w.writing.Unlock()
+		if noted != nil && maps.Equal(noted, w.progress.Guests) {
+			return false, nil
+		}
+		err := w.Note(w.progress)
+		if err != nil && failed == nil {
+			w.Notice("cannot note how far the consoles have been copied, so the next job may repeat or omit lines: %v", err)
+		}
+		if failed, noted = err, nil; err == nil {
+			noted = maps.Clone(w.progress.Guests)
+		}
+		return false, nil
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var noting sync.WaitGroup
+	noting.Go(func() { _ = wait.Until(ctx, w.Poll, note) }) // it ends with ctx
+	return func() error {
+		cancel()
+		noting.Wait()
+		_, _ = note() // failed tells
+		isUnread := func(m Mark) bool { return m.Left.Unread }
+		if failed != nil && slices.ContainsFunc(slices.Collect(maps.Values(w.progress.Guests)), isUnread) {
+			return fault.New(fault.NoSpace, "the job's output may lack lines, and the next job will not know: %v", failed)
+		}
+		return nil
+	}
+}

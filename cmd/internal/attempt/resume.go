@@ -1,0 +1,68 @@
+package attempt
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"fermata/cmd/internal/remote"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+// resume reads what the guest had printed before the checkpoint from which it was restarted, and copies the lines that
+// the output lacks. The others may have its status. A line that the checkpoint has cut goes on in this incarnation.
+func (c *console) resume(ctx context.Context, conn Conn) error {
+	c.reading = reading{}
+	err := remote.ReadSavedConsole(ctx, conn, c.cluster, c.guest, c.epoch, func(chunk *api.ConsoleChunk) error {
+		from, mark := Position{chunk.GetSavedIn(), chunk.GetOffset()}, c.mark()
+		c.settle(from.Epoch <= mark.Left.Epoch)
+		if from.Offset > 0 && from != c.at {
+			c.line = append(c.line, "…"...) // so the end of a longer line does not pass for a status
+			if mark.before(from) {
+				c.missEarlier(fault.New(fault.NoSpace, "the console of guest %s lacks output: the job had fallen so far "+
+					"behind that the checkpoint does not have all that it missed", c.guest))
+			}
+		}
+		if chunk.GetIncomplete() && from.Epoch >= mark.Epoch {
+			c.missEarlier(remote.Gap{Incomplete: true}.Err(c.guest))
+		}
+		return c.take(from, chunk.GetData())
+	})
+	if c.resumed = err == nil; c.resumed {
+		c.settle(false)
+	}
+	return err
+}
+
+// missEarlier is miss for a gap before the checkpoint. If an earlier attempt has failed for it, this one goes on.
+func (c *console) missEarlier(gap error) {
+	if !c.hadGap {
+		c.miss(gap)
+	}
+}
+
+// leave notes what remains of an incarnation that the job no longer reads.
+func (c *console) leave(unread bool) {
+	c.change(func(m *Mark) {
+		if c.resumed {
+			m.Left = Rest{Begun: string(c.line), CutStatus: c.hasBegunStatus()}
+		}
+		m.Left.Epoch, m.Left.Unread = cmp.Or(m.Left.Epoch, c.epoch, m.Epoch), m.Left.Unread || unread
+	})
+}
+
+// settle deals with that rest. It does nothing if it is repeated.
+func (c *console) settle(inCheckpoint bool) {
+	switch left := c.mark().Left; {
+	case inCheckpoint:
+	case left.Unread:
+		c.missEarlier(fault.New(fault.NoSpace, "the console of guest %s may lack output: the job could not copy all of "+
+			"it before a checkpoint, and agents before 0.4.0 do not keep the rest", c.guest))
+	case left.CutStatus:
+		c.missEarlier(fault.New(fault.NoSpace, "a checkpoint has cut the line with the status of guest %s in two", c.guest))
+	case left.Begun != "":
+		c.write(strings.TrimRight(left.Begun, "\r"))
+	}
+	c.change(func(m *Mark) { m.Left = Rest{} })
+}

@@ -1,0 +1,37 @@
+package batch
+
+import (
+	"errors"
+	"io/fs"
+
+	"fermata/cmd/internal/attempt"
+	"fermata/cmd/internal/jobstate"
+)
+
+// progressNote says how far the consoles have been copied, if they are the job's output.
+const progressNote = "progress.json"
+
+// consoles passes the lines of consoles to the stream that the job opens once its guests run.
+type consoles struct{ *runner }
+
+func (c consoles) Write(line []byte) (int, error) { return c.streams[0].Write(line) }
+
+func (r *runner) noteProgress(p attempt.Progress) error {
+	if err := r.streams[0].Sync(); err != nil {
+		return err
+	}
+	return jobstate.Save(r.notes, progressNote, p)
+}
+
+func (r *runner) recallProgress() attempt.Earlier {
+	p, err := jobstate.Load[attempt.Progress](r.notes, progressNote)
+	earlier := attempt.Earlier{Progress: &p, Gap: r.gaps.earlier != ""}
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) { // then none could be written either
+		earlier.Progress = nil
+		r.env.Notice("no job has noted in this directory how far it has copied the consoles, " +
+			"so the output goes on from the checkpoint; lines that an earlier job has not copied are left out")
+	} else if err != nil {
+		r.env.Notice("the job repeats the lines of the consoles that its checkpoint has: %v", err)
+	}
+	return earlier
+}

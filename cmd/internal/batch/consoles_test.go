@@ -1,0 +1,35 @@
+package batch
+
+import (
+	"errors"
+	"io"
+	"os"
+	"reflect"
+	"testing"
+
+	"fermata/cmd/internal/attempt"
+)
+
+func TestProgress_ReachesTheNextAttemptUnlessItIsUnreadable(t *testing.T) {
+	t.Chdir(t.TempDir())
+	recall := func(n int) (*runner, attempt.Earlier) {
+		r := attemptOf(t, "7", n, io.Discard)
+		must(t, r.began(true))
+		return r, r.recallProgress()
+	}
+	r, earlier := recall(1)
+	if earlier != (attempt.Earlier{}) {
+		t.Errorf("without notes: %+v", earlier)
+	}
+	noted := attempt.Progress{Guests: map[string]attempt.Mark{"g1": {Position: attempt.Position{Epoch: 2, Offset: 9}}}}
+	must(t, r.noteProgress(noted))
+	r.noteGap(errors.New("lines are missing"))
+	r.forgetState(false)
+	if r, earlier = recall(2); !reflect.DeepEqual(earlier, attempt.Earlier{Progress: &noted, Gap: true}) {
+		t.Errorf("after a failure: %+v", earlier)
+	}
+	must(t, os.WriteFile(r.notes.Path(progressNote), nil, 0o600))
+	if _, earlier = recall(3); !reflect.DeepEqual(earlier.Progress, &attempt.Progress{}) {
+		t.Errorf("with a damaged note, %+v counts as copied", earlier.Progress)
+	}
+}
