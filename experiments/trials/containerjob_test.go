@@ -1,9 +1,9 @@
 package trials
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -24,9 +24,8 @@ import (
 // containerJobs runs jobs of an ordinary user on n1, in the directory home.
 type containerJobs struct {
 	*rig
-	home   string
-	last   *int     // ID of a job
-	stdout *os.File // of a job; nil: with its other output
+	home string
+	last *int // ID of a job
 }
 
 func newContainerJobs(t *testing.T) containerJobs {
@@ -58,7 +57,7 @@ func (j containerJobs) begin(args ...string) (job *exec.Cmd, output func() strin
 	}
 	file, err := os.Create(filepath.Join(j.Dir, "job.out"))
 	j.check(err)
-	job.Stdout, job.Stderr = cmp.Or(j.stdout, file), file
+	job.Stdout, job.Stderr = file, file
 	j.check(job.Start())
 	finish := sync.OnceFunc(func() {
 		_ = job.Wait() // the status says it
@@ -173,30 +172,34 @@ func TestLong_Container_JobRunsTheImagesProgram(t *testing.T) {
 	end(143, "^own sort of sif$", `fermata-init: "conda": .*not found`)
 }
 
-// It takes about 1 minute.
-func TestLong_Container_JobLosesNoLinesUnnoticed(t *testing.T) {
+func TestContainer_JobLosesNoLines(t *testing.T) {
 	j := newContainerJobs(t)
 	image := filepath.Join(j.Dir, "image")
-	prints := v1.Config{Entrypoint: []string{"/sh", "-c", "while echo line; do :; done"}}
-	j.check(containers.Write(j.Context(), image, prints, j.tree(map[string]string{"sh": "busybox"})))
-	args := []string{"--key", "k", "--memory", "128MiB", "--container", image}
-	job, output, end := j.begin(args...)
-	j.until("the job prints", func() bool { return strings.Contains(output(), "line\nline\n") })
-	j.check(job.Process.Signal(syscall.SIGHUP))
-	end(paused, "took ")
-
-	unread, pipe, err := os.Pipe()
-	j.check(err)
-	j.stdout = pipe
-	job, _, end = j.begin(args...)
-	j.until("the job notes that it is behind", func() bool {
-		_, err := os.Stat(filepath.Join(j.home, ".fermata-k", "lag.json"))
-		return err == nil
+	counts := v1.Config{Entrypoint: []string{"/sh", "-c", `while n=$((n+1)); do echo "<$n>"; /sleep 0.01; done`}}
+	j.check(containers.Write(j.Context(), image, counts, j.tree(map[string]string{"sh": "busybox", "sleep": "busybox"})))
+	args, shown := []string{"--key", "k", "--memory", "128MiB", "--container", image}, 0
+	// attempt lets a job print new lines, and then calls leave. Its file was emptied, so it has all attempts' lines.
+	attempt := func(mayRepeat bool, status int, leave func(*os.Process) error) {
+		job, output, end := j.begin(args...)
+		j.until("the job prints", func() bool { return strings.Contains(output(), fmt.Sprintf("<%d>\n", shown+100)) })
+		j.check(leave(job.Process))
+		end(status)
+		shown = 0
+		for _, line := range regexp.MustCompile(`(?m)^<(\d+)>$`).FindAllStringSubmatch(output(), -1) {
+			n, _ := strconv.Atoi(line[1]) // digits
+			if n > shown+1 || n <= shown && !mayRepeat {
+				j.Fatalf("%d follows %d:\n%s", n, shown, output())
+			}
+			shown, mayRepeat = n, mayRepeat && n > shown
+		}
+	}
+	hangUp := func(job *os.Process) error { return job.Signal(syscall.SIGHUP) }
+	attempt(false, paused, hangUp)
+	attempt(false, -1, func(job *os.Process) error {
+		j.check(job.Signal(syscall.SIGSTOP))
+		j.wantOf("job-65534-k/g1", "/sleep 1", 0, "")
+		j.must(nil, "checkpoint", "job-65534-k")
+		return job.Kill()
 	})
-	j.check(errors.Join(job.Process.Kill(), pipe.Close()))
-	end(-1)
-	j.check(unread.Close())
-
-	j.stdout = nil
-	j.pauseAt("line\nline\n", args, "cannot end with status 0.*its output was behind the consoles")
+	attempt(true, paused, hangUp)
 }

@@ -26,8 +26,9 @@ var (
 )
 
 // RunConsoles runs a job whose output is the consoles of its guests. While the job is suspended, an agent is killed,
-// and the guests are saved and replaced. The job then pauses, and a second attempt completes it. Its output must have
-// each line once, except for the work that a rollback repeats.
+// and the guests are saved and replaced. The job then pauses. Its second attempt is killed while it is suspended, after
+// a checkpoint, and a third completes it. The output must have each line, whole and in order. Only a rollback and the
+// kill may repeat some.
 func (w Walk) RunConsoles(key string) (err error) {
 	j := &batchJob{Walk: w, key: key, dir: w.Rig.Path(key, "run"), image: w.Rig.Path(key, "image.oci")}
 	j.site, j.verb, j.operands = installedSite{j}, []string{"job", "run"}, []string{"--container", j.image}
@@ -38,7 +39,10 @@ func (w Walk) RunConsoles(key string) (err error) {
 	if err := j.attempt("a", j.replaceUnseen); err != nil {
 		return err
 	}
-	if err := j.attempt("b", j.endCounts); err != nil {
+	if err := j.attempt("b", j.saveUnseen); err != nil {
+		return err
+	}
+	if err := j.attempt("c", j.endCounts); err != nil {
 		return err
 	}
 	return cmp.Or(j.judgeCounts(guests[0]), j.judgeCounts(guests[1]))
@@ -50,8 +54,8 @@ func (j *batchJob) replaceUnseen(r running) error {
 		return err
 	}
 	then, again := "stop", "restart"
-	if j.repeats = j.Rand.IntN(2) == 0; j.repeats { // that is mostly done in place
-		then, again = "run", "rollback"
+	if j.Rand.IntN(2) == 0 { // that is mostly done in place
+		then, again, j.repeats = "run", "rollback", 1
 	}
 	j.Saw("ways to replace the guests of jobs", again)
 	if err := cmp.Or(r.cmd.Process.Signal(syscall.SIGSTOP), j.KillAgent(j.Rig.Nodes[j.Rand.IntN(2)])); err != nil {
@@ -68,8 +72,34 @@ func (j *batchJob) replaceUnseen(r running) error {
 	return j.endsWith(r, statusPaused)
 }
 
+// restarts returns when so many attempts have said that they have restarted the guests.
+func (j *batchJob) restarts(r running, n int) error {
+	return j.awaitLong(func() error {
+		switch {
+		case strings.Count(j.printed(), "fermata: restarted") >= n:
+			return nil
+		case r.hasEnded():
+			return model.FailedStep.Found("the job has %s: %s", r.cmd.ProcessState, j.printed())
+		}
+		return errors.New("the job does not restart its guests")
+	})
+}
+
+// saveUnseen returns when a checkpoint has lines that the job has not copied, and leaves it to be killed.
+func (j *batchJob) saveUnseen(r running) error {
+	if err := j.restarts(r, 1); err != nil {
+		return err
+	}
+	j.repeats++
+	err := cmp.Or(r.cmd.Process.Signal(syscall.SIGSTOP), j.site.command("exec", j.clusterName()+"/g1", "--", "sleep", "1"))
+	if err != nil {
+		return err
+	}
+	return j.site.command("checkpoint", j.clusterName())
+}
+
 func (j *batchJob) endCounts(r running) error {
-	if err := j.prints(r, "fermata: restarted"); err != nil {
+	if err := j.restarts(r, 2); err != nil {
 		return err
 	}
 	for _, guest := range guests { // a guest may end before the answer comes; or else the job does not end
@@ -78,19 +108,17 @@ func (j *batchJob) endCounts(r running) error {
 	return j.endsWith(r, 0)
 }
 
-// judgeCounts joins the lines of a guest, because a checkpoint may cut one in two.
 func (j *batchJob) judgeCounts(guest string) error {
-	var text strings.Builder
+	var counts []string // the first attempt has seen some
 	for line := range strings.Lines(j.printed()) {
 		if own, is := strings.CutPrefix(line, guest+": "); is {
-			text.WriteString(strings.TrimSuffix(own, "\n"))
+			counts = append(counts, count.FindAllString(own, -1)...)
 		}
 	}
-	counts := count.FindAllString(text.String(), -1) // the first attempt has seen some
 	next, mayRepeat := 1, j.repeats
 	for i, got := range counts {
-		if n, err := strconv.Atoi(strings.Trim(got, "<>")); err == nil && n < next && mayRepeat {
-			next, mayRepeat = n, false
+		if n, err := strconv.Atoi(strings.Trim(got, "<>")); err == nil && n < next && mayRepeat > 0 {
+			next, mayRepeat = n, mayRepeat-1
 		}
 		want := fmt.Sprintf("<%d>", next)
 		if i == len(counts)-1 {

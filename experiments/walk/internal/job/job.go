@@ -60,7 +60,7 @@ type batchJob struct {
 	verb, operands  []string // of its command
 	output          *os.File // of all attempts
 	site            jobSite
-	repeats         bool // its guests have been rolled back
+	repeats         int // how often it may repeat lines
 }
 
 // Run runs a job through two attempts, often with a prune between them. The first ends with a last checkpoint, or is
