@@ -14,7 +14,10 @@ import (
 	"fermata/protocol/wait"
 )
 
-const consoleChannel = "console.out"
+const (
+	consoleChannel = "console.out"
+	maxSavedBytes  = 1 << 20
+)
 
 // Consoles says how an agent treats the consoles of its guests.
 type Consoles struct {
@@ -107,10 +110,12 @@ func sendLines(stream grpc.ServerStreamingServer[api.ConsoleChunk], piece *api.C
 	}
 	offset := piece.Offset
 	for line := range bytes.Lines(piece.Data) {
-		if err := stream.Send(&api.ConsoleChunk{Data: line, Offset: offset, SavedIn: piece.SavedIn}); err != nil {
-			return err
+		for part := range slices.Chunk(line, 64<<10) {
+			if err := stream.Send(&api.ConsoleChunk{Data: part, Offset: offset, SavedIn: piece.SavedIn}); err != nil {
+				return err
+			}
+			offset += uint64(len(part))
 		}
-		offset += uint64(len(line))
 	}
 	return nil
 }

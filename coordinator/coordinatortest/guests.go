@@ -258,7 +258,7 @@ func (g *guest) restore(ctx context.Context, reader *repository.Reader, image *a
 		return err
 	}
 	for _, o := range image.GetObjects() {
-		data, err := reader.ReadBytes(ctx, refOf(o), MemoryBytes)
+		data, err := reader.ReadBytes(ctx, refOf(o), max(MemoryBytes, maxSavedBytes))
 		if err != nil {
 			return err
 		}

@@ -31,6 +31,7 @@ type directory struct {
 	unheard  atomic.Bool  // no look is answered
 	pace     atomic.Int64 // of the output, in nanoseconds for each line
 	readOnly atomic.Bool
+	received atomic.Int64           // bytes of consoles
 	broken   atomic.Int32           // streams that deaf has ended
 	runsOn   bool                   // a last checkpoint does not stop the guests
 	answers  func(*api.Event) error // if set, it alters the result of each checkpoint
@@ -176,8 +177,8 @@ func (c directoryConn) Console(
 		return nil, fault.New(fault.Unavailable, "the agent has ended")
 	}
 	stream, err := c.Conn.Console(ctx, req, options...)
-	return altered[api.ConsoleChunk]{stream, func(*api.ConsoleChunk) error {
-		if c.deaf.Load() {
+	return altered[api.ConsoleChunk]{stream, func(chunk *api.ConsoleChunk) error {
+		if c.received.Add(int64(len(chunk.GetData()))); c.deaf.Load() {
 			c.broken.Add(1)
 			return fault.New(fault.Unavailable, "the agent has ended")
 		}

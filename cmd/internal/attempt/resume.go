@@ -27,12 +27,26 @@ func (c *console) resume(ctx context.Context, conn Conn) error {
 		if chunk.GetIncomplete() && from.Epoch >= mark.Epoch {
 			c.missEarlier(remote.Gap{Incomplete: true}.Err(c.guest))
 		}
-		return c.take(from, chunk.GetData())
+		return c.takeAround(mark.Position, from, chunk.GetData())
 	})
 	if c.resumed = err == nil; c.resumed {
 		c.settle(false)
 	}
 	return err
+}
+
+// takeAround is take, but ends a line at the mark. A long one, such as a progress bar, may have been broken there.
+func (c *console) takeAround(mark, from Position, data []byte) error {
+	if from.Epoch == mark.Epoch && from.Offset < mark.Offset && mark.Offset-from.Offset <= uint64(len(data)) {
+		copied := mark.Offset - from.Offset
+		if err := c.take(from, data[:copied]); err != nil {
+			return err
+		}
+		if from, data = mark, data[copied:]; len(c.line) > 0 {
+			c.endLine()
+		}
+	}
+	return c.take(from, data)
 }
 
 // missEarlier is miss for a gap before the checkpoint. If an earlier attempt has failed for it, this one goes on.

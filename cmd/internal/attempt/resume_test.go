@@ -94,6 +94,19 @@ func TestRun_JoinsTheLineThatALastCheckpointCuts(t *testing.T) {
 	}
 }
 
+func TestRun_RepeatsNothingOfALineThatItHasBroken(t *testing.T) {
+	t.Parallel()
+	d, bar := newDirectory(t), strings.Repeat("=", 40<<10)
+	j := d.submit(alone).running()
+	for i := range 2 {
+		d.print("g1", bar)
+		d.await("the job reads that", func() bool { return d.received.Load() == int64((i+1)*len(bar)) })
+	}
+	d.await("the job breaks the line", func() bool { return d.shown() != "" })
+	j.preempt()
+	d.finish(d.next(j, alone), "100%\n", bar+bar+"\n100%\n")
+}
+
 func TestRun_RepeatsNothingIfItDoesNotKnowWhatWasCopied(t *testing.T) {
 	t.Parallel()
 	d := newDirectory(t)
