@@ -26,12 +26,18 @@ func (r *runner) noteProgress(p attempt.Progress) error {
 func (r *runner) recallProgress() attempt.Earlier {
 	p, err := jobstate.Load[attempt.Progress](r.notes, progressNote)
 	earlier := attempt.Earlier{Progress: &p, Gap: r.gaps.earlier != ""}
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) { // then none could be written either
+	switch absent := errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission); {
+	case err == nil:
+	case !absent:
+		r.env.Notice("the job repeats the lines of the consoles that its checkpoint has: %v", err)
+	case r.requeued && r.streams[0].IsEmpty(): // the job cannot keep notes; an earlier release would have left its copy
+		earlier.Gap = true
+		r.env.Notice("no attempt has noted how far it has copied the consoles, so the job prints all that its " +
+			"checkpoint has of them")
+	default:
 		earlier.Progress = nil
 		r.env.Notice("no job has noted in this directory how far it has copied the consoles, " +
 			"so the output goes on from the checkpoint; lines that an earlier job has not copied are left out")
-	} else if err != nil {
-		r.env.Notice("the job repeats the lines of the consoles that its checkpoint has: %v", err)
 	}
 	return earlier
 }

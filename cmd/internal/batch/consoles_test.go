@@ -17,9 +17,16 @@ func TestProgress_ReachesTheNextAttemptUnlessItIsUnreadable(t *testing.T) {
 		must(t, r.began(true))
 		return r, r.recallProgress()
 	}
+	if _, earlier := recall(0); earlier != (attempt.Earlier{}) {
+		t.Errorf("a job in a new directory: %+v", earlier)
+	}
 	r, earlier := recall(1)
-	if earlier != (attempt.Earlier{}) {
-		t.Errorf("without notes: %+v", earlier)
+	if !reflect.DeepEqual(earlier, attempt.Earlier{Progress: &attempt.Progress{}, Gap: true}) {
+		t.Errorf("a requeued job without notes: %+v", earlier)
+	}
+	_, err := consoles{r}.Write([]byte("line\n"))
+	if must(t, err); r.recallProgress() != (attempt.Earlier{}) {
+		t.Errorf("with the notes of an earlier release: %+v", r.recallProgress())
 	}
 	noted := attempt.Progress{Guests: map[string]attempt.Mark{"g1": {Position: attempt.Position{Epoch: 2, Offset: 9}}}}
 	must(t, r.noteProgress(noted))

@@ -88,6 +88,9 @@ func (t *Transcript) Forget() {
 	t.place, t.read, t.unsure, t.lost = place{}, 0, false, nil
 }
 
+// IsEmpty reports whether the stream has nothing yet, as far as its copy shows.
+func (t *Transcript) IsEmpty() bool { return t.length == 0 }
+
 // Unsure reports whether the copy must be kept, because nobody knows whether the destination has all of it.
 func (t *Transcript) Unsure() bool { return t.unsure }
 
