@@ -38,7 +38,7 @@ type Guest struct {
 	Objects []Object        `json:"objects"`
 	Report  json.RawMessage `json:"report,omitempty"` // opaque here
 
-	// PoweredOff says that the guest had powered itself off. It has only images of disks,
+	// PoweredOff says that the guest had powered itself off. It has no memory and no devices,
 	// and a restart leaves it off.
 	PoweredOff bool `json:"powered_off,omitempty"`
 

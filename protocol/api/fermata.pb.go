@@ -12399,7 +12399,7 @@ type GuestImage struct {
 	Files      []*BaseFile   `protobuf:"bytes,5,rep,name=files,proto3" json:"files,omitempty"`
 	Storage    []*StorageUse `protobuf:"bytes,6,rep,name=storage,proto3" json:"storage,omitempty"`       // of an adopted guest; only from a node
 	Checkpoint string        `protobuf:"bytes,7,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"` // ID of the checkpoint, for messages; only from the coordinator
-	// powered_off says that the guest had powered itself off. The image has only its disks, and a restart
+	// powered_off says that the guest had powered itself off. The image has no memory, and a restart
 	// leaves it off. It has no machine, so a coordinator that does not know this field refuses it.
 	PoweredOff bool `protobuf:"varint,8,opt,name=powered_off,json=poweredOff,proto3" json:"powered_off,omitempty"`
 	// captured_live says that the memory was captured live. The node that restores it then tracks writes

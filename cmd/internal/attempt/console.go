@@ -38,8 +38,8 @@ type console struct {
 
 // reading says how far the console of one incarnation has been read.
 type reading struct {
-	at       Position // it is in an earlier incarnation while the lines come from the checkpoint
-	resumed  bool     // those have all been read
+	at       Position // of the end of the latest piece, which may be from the checkpoint
+	resumed  bool     // what the checkpoint has of it has been read
 	offset   uint64   // in this incarnation
 	line     []byte   // incomplete
 	exits    exitFinder
@@ -57,7 +57,10 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 	if c.turnTo(ctx, g.GetEpoch()); ctx.Err() != nil || g.GetEpoch() != c.epoch {
 		return true
 	}
-	if c.off = isOff(g); c.isCopying() {
+	if c.off = isOff(g); !c.off {
+		c.change(func(m *Mark) { m.Whole = false })
+	}
+	if c.isCopying() {
 		return true
 	}
 	if c.complete {
@@ -84,7 +87,11 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 // attempt began has none.
 func (c *console) noteEnd(g *api.GuestStatus, found bool) {
 	if g.GetState() == api.GuestState_GUEST_STATE_DEAD && (found || isOff(g)) {
+		if !found && c.Work == nil {
+			c.settleOff()
+		}
 		c.flush()
+		c.change(func(m *Mark) { m.Whole = isOff(g) })
 		c.drained, c.complete = true, true
 	}
 }
@@ -175,7 +182,7 @@ func (c *console) copy(ctx context.Context, conn Conn, follow bool) (err error) 
 		}
 		err := c.take(Position{c.epoch, c.offset + gap.Skipped}, data)
 		if err == nil {
-			c.offset = c.at.Offset
+			c.offset += gap.Skipped + uint64(len(data))
 		}
 		return err
 	})
@@ -184,12 +191,14 @@ func (c *console) copy(ctx context.Context, conn Conn, follow bool) (err error) 
 
 // take copies a piece of the console, unless the job has no time for it.
 func (c *console) take(from Position, data []byte) error {
-	if len(data) > 0 && c.backlog.cut.Load() {
+	if len(data) == 0 {
+		return nil
+	}
+	if c.backlog.cut.Load() {
 		return errCut
 	}
-	if c.at = from; len(data) > 0 {
-		c.backlog.write(func() { c.flow.write(func() { c.add(data) }) })
-	}
+	c.at = from
+	c.backlog.write(func() { c.flow.write(func() { c.add(data) }) })
 	return nil
 }
 

@@ -24,6 +24,7 @@ func (p Position) before(q Position) bool {
 // Mark says how far the console of a guest has been copied.
 type Mark struct {
 	Position      // of the end of the last line
+	Whole    bool `json:"whole,omitempty"` // there was no more, and the guest has not been seen to run since
 	Left     Rest `json:"left,omitzero"`
 }
 
@@ -45,7 +46,7 @@ type Progress struct {
 // Earlier is what earlier attempts have noted.
 type Earlier struct {
 	Progress *Progress // nil: unknown
-	Gap      bool      // one of them has called Missed
+	Gap      bool      // the user knows that lines may be missing, so only a new gap ends the attempt
 }
 
 // mark returns how far the console has been copied.
@@ -59,7 +60,7 @@ func (c *console) change(change func(*Mark)) {
 	defer c.writing.Unlock()
 	m, known := c.progress.Guests[c.guest]
 	if !known {
-		m.Epoch = c.progress.From
+		m.Epoch, m.Whole = c.progress.From, c.progress.From != 0
 	}
 	change(&m)
 	c.progress.Guests[c.guest] = m

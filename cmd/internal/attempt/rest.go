@@ -1,6 +1,7 @@
 package attempt
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -26,7 +27,7 @@ func (a *attempt) readRest(ctx context.Context, w *watcher, result Result) (Resu
 	switch {
 	case status != 0:
 	case !told && result.Outcome != Finished:
-		a.leaveRest(w)
+		a.leaveRest(w, a.lacks)
 		return result, nil
 	case a.fate != stopped:
 		unread := a.readOut(ctx, w)
@@ -37,7 +38,7 @@ func (a *attempt) readRest(ctx context.Context, w *watcher, result Result) (Resu
 			return Result{}, unread
 		}
 	case slices.ContainsFunc(w.inOrder(), a.mayGoOn): // the next attempt finds the status in the checkpoint
-		a.leaveRest(w)
+		a.leaveRest(w, a.mayGoOn)
 		return Result{Outcome: Paused, Interrupted: !a.terminated.IsZero() && !result.Evicted, Evicted: result.Evicted}, nil
 	}
 	return Result{Outcome: Finished, Status: status, Evicted: result.Evicted}, nil
@@ -47,7 +48,7 @@ func (a *attempt) readRest(ctx context.Context, w *watcher, result Result) (Resu
 func (a *attempt) lacks(c *console) bool { return !c.hasTold && (!c.drained || c.epoch < a.latest) }
 
 // mayGoOn reports whether the job needs more of a console before it can succeed.
-func (a *attempt) mayGoOn(c *console) bool { return a.lacks(c) || c.hasBegunStatus() }
+func (a *attempt) mayGoOn(c *console) bool { return a.lacks(c) || !c.resumed || c.hasBegunStatus() }
 
 // glanceAt copies consoles that may be gone. It goes on after a second only with those that deliver.
 func (a *attempt) glanceAt(ctx context.Context, w *watcher) {
@@ -115,14 +116,15 @@ func (a *attempt) readOut(ctx context.Context, w *watcher) (unread error) {
 
 // leaveRest leaves to the next attempt what this one has not copied. Without a last checkpoint, the guests print most
 // of that again.
-func (a *attempt) leaveRest(w *watcher) {
+func (a *attempt) leaveRest(w *watcher, unread func(*console) bool) {
 	if a.fate == abandoned {
 		return
 	}
 	for _, c := range w.inOrder() {
-		c.leave(a.lacks(c))
+		c.epoch = cmp.Or(c.epoch, a.latest) // the watcher may never have seen the guest
+		c.leave(unread(c))
 	}
-	if slices.ContainsFunc(w.inOrder(), a.lacks) {
+	if slices.ContainsFunc(w.inOrder(), unread) {
 		a.Notice("the job may not have copied all lines of the consoles; the next job in this directory prints the rest")
 	}
 }

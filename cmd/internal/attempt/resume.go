@@ -17,7 +17,7 @@ func (c *console) resume(ctx context.Context, conn Conn) error {
 	err := remote.ReadSavedConsole(ctx, conn, c.cluster, c.guest, c.epoch, func(chunk *api.ConsoleChunk) error {
 		from, mark := Position{chunk.GetSavedIn(), chunk.GetOffset()}, c.mark()
 		c.settle(from.Epoch <= mark.Left.Epoch)
-		if from.Offset > 0 && from != c.at {
+		if from.Offset > 0 && from != c.at && from != mark.Position {
 			c.line = append(c.line, "…"...) // so the end of a longer line does not pass for a status
 			if mark.before(from) {
 				c.missEarlier(fault.New(fault.NoSpace, "the console of guest %s lacks output: the job had fallen so far "+
@@ -63,6 +63,7 @@ func (c *console) leave(unread bool) {
 			m.Left = Rest{Begun: string(c.line), CutStatus: c.hasBegunStatus()}
 		}
 		m.Left.Epoch, m.Left.Unread = cmp.Or(m.Left.Epoch, c.epoch, m.Epoch), m.Left.Unread || unread
+		m.Whole = m.Whole || c.drained && !unread
 	})
 }
 
@@ -79,4 +80,14 @@ func (c *console) settle(inCheckpoint bool) {
 		c.write(strings.TrimRight(left.Begun, "\r"))
 	}
 	c.change(func(m *Mark) { m.Left = Rest{} })
+}
+
+// settleOff is for a guest that was off when it was restored. The checkpoint lacks its console also if it has powered
+// off on a node that was lost.
+func (c *console) settleOff() {
+	if c.at == (Position{}) && !c.mark().Whole {
+		c.missEarlier(fault.New(fault.NoSpace, "guest %s had powered off before the job had copied its console to the "+
+			"end, and the checkpoint does not have the rest", c.guest))
+	}
+	c.settle(false)
 }

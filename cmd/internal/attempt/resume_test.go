@@ -153,6 +153,26 @@ func TestRun_NeedsOnlyTheEndOfWhatWasCopied(t *testing.T) {
 	d.finish(d.next(j, alone), "2\n", copied+"2\n")
 }
 
+func TestRun_PrintsWhatGuestsHavePrintedThatItHasNeverSeen(t *testing.T) {
+	t.Parallel()
+	d := newDirectory(t)
+	d.blind.Store(true)
+	j := d.submit(alone).running()
+	d.print("g1", "1\n")
+	j.preempt()
+	d.finish(d.next(j, alone), "2\n", "1\n2\n")
+}
+
+func TestRun_LacksNothingIfTheCheckpointBeginsWithTheNextLine(t *testing.T) {
+	t.Parallel()
+	d := newDirectory(t)
+	d.setConsoles(coordinatortest.Consoles{SavedBytes: len("fermata-exit 3\n")})
+	j := d.away()
+	d.print("g1", "fermata-exit 3\n")
+	must(t, j.checkpoint())
+	d.next(j, alone).want(attempt.Result{Status: 3})
+}
+
 func TestRun_FailsIfAnOlderAgentDropsTheRest(t *testing.T) {
 	t.Parallel()
 	for name, older := range map[string][3]bool{
