@@ -27,8 +27,8 @@ var (
 
 // RunConsoles runs a job whose output is the consoles of its guests. While the job is suspended, an agent is killed,
 // and the guests are saved and replaced. The job then pauses. Its second attempt is killed while it is suspended, after
-// a checkpoint, and a third completes it. The output must have each line, whole and in order. Only a rollback and the
-// kill may repeat some.
+// one guest has powered off and a checkpoint has followed. A third completes it. The output must have each line, whole
+// and in order. Only a rollback and the kill may repeat some.
 func (w Walk) RunConsoles(key string) (err error) {
 	j := &batchJob{Walk: w, key: key, dir: w.Rig.Path(key, "run"), image: w.Rig.Path(key, "image.oci")}
 	j.site, j.verb, j.operands = installedSite{j}, []string{"job", "run"}, []string{"--container", j.image}
@@ -91,20 +91,26 @@ func (j *batchJob) saveUnseen(r running) error {
 		return err
 	}
 	j.repeats++
-	err := cmp.Or(r.cmd.Process.Signal(syscall.SIGSTOP), j.site.command("exec", j.clusterName()+"/g1", "--", "sleep", "1"))
-	if err != nil {
+	if err := r.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		return err
 	}
-	return j.site.command("checkpoint", j.clusterName())
+	j.endCount(guests[1])
+	if err := j.site.command("exec", j.clusterName()+"/g1", "--", "sleep", "3"); err != nil {
+		return err
+	}
+	return j.awaitLong(func() error { return j.site.command("checkpoint", j.clusterName()) })
+}
+
+// endCount lets a guest power off. It may do so before the answer comes; or else the job does not end.
+func (j *batchJob) endCount(guest string) {
+	_ = j.site.command("exec", j.clusterName()+"/"+guest, "--", "touch", "/dev/shm/gate")
 }
 
 func (j *batchJob) endCounts(r running) error {
 	if err := j.restarts(r, 2); err != nil {
 		return err
 	}
-	for _, guest := range guests { // a guest may end before the answer comes; or else the job does not end
-		_ = j.site.command("exec", j.clusterName()+"/"+guest, "--", "touch", "/dev/shm/gate")
-	}
+	j.endCount(guests[0])
 	return j.endsWith(r, 0)
 }
 
