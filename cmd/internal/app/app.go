@@ -154,11 +154,12 @@ func (e *Env) Notice(format string, args ...any) {
 func (e *Env) RedirectNotices(w io.Writer) (restore func()) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	before := e.notices
 	e.notices = w
 	return func() {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		e.notices = nil
+		e.notices = before
 	}
 }
 
