@@ -1,6 +1,7 @@
 package trials
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"testing"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"golang.org/x/sys/unix"
 
 	"fermata/experiments/internal/containers"
 	"fermata/protocol/fault"
@@ -25,7 +27,8 @@ import (
 type containerJobs struct {
 	*rig
 	home string
-	last *int // ID of a job
+	last *int     // ID of a job
+	pipe *os.File // if set, it gets all output of a job
 }
 
 func newContainerJobs(t *testing.T) containerJobs {
@@ -57,7 +60,7 @@ func (j containerJobs) begin(args ...string) (job *exec.Cmd, output func() strin
 	}
 	file, err := os.Create(filepath.Join(j.Dir, "job.out"))
 	j.check(err)
-	job.Stdout, job.Stderr = file, file
+	job.Stdout, job.Stderr = cmp.Or(j.pipe, file), cmp.Or(j.pipe, file)
 	j.check(job.Start())
 	finish := sync.OnceFunc(func() {
 		_ = job.Wait() // the status says it
@@ -202,4 +205,31 @@ func TestContainer_JobLosesNoLines(t *testing.T) {
 		return job.Kill()
 	})
 	attempt(true, paused, hangUp)
+}
+
+// It takes about 1 minute.
+func TestLong_Container_JobIsSavedIfItsReaderStalls(t *testing.T) {
+	for name, command := range map[string][]string{"consoles": nil, "command": {"--", "/sh", "-c", "/yes"}} {
+		t.Run(name, func(t *testing.T) {
+			j := newContainerJobs(t)
+			image := filepath.Join(j.Dir, "image")
+			j.check(containers.Write(j.Context(), image, v1.Config{Entrypoint: []string{"/yes"}},
+				j.tree(map[string]string{"sh": "busybox", "yes": "busybox"})))
+			args := append([]string{"--key", "k", "--memory", "128MiB", "--container", image}, command...)
+			unread, pipe, err := os.Pipe()
+			j.check(err)
+			defer unread.Close()
+			defer pipe.Close()
+			j.pipe = pipe
+			job, _, end := j.begin(args...)
+			j.until("the pipe is full", func() bool {
+				room, err := unix.Poll([]unix.PollFd{{Fd: int32(pipe.Fd()), Events: unix.POLLOUT}}, 0)
+				return room == 0 && err == nil
+			})
+			j.check(job.Process.Signal(syscall.SIGTERM))
+			end(paused)
+			j.pipe = nil
+			j.pauseAt("y\ny\n", args, "restarted job-65534-k@")
+		})
+	}
 }

@@ -74,6 +74,9 @@ type Config struct {
 	Recall func() Earlier
 	Note   func(Progress) error
 
+	// Hurry, if set, is called before a last checkpoint. From then on, Console, Notice and Work must not block for long.
+	Hurry func()
+
 	Console    io.Writer                        // gets whole lines
 	RawConsole bool                             // keep the escape sequences in them
 	Notice     func(format string, args ...any) // tells the user what happens; any goroutine may call it
@@ -335,7 +338,7 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 			a.askEnd(ctx)
 			continue
 		}
-		if warning == Terminate {
+		if a.hurry(); warning == Terminate {
 			a.terminated = time.Now()
 		}
 		if warned = warning == Walltime && a.Stay; !warned {
@@ -352,6 +355,12 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 			a.awaitBacklog(ctx, w)
 			return a.paused(warning, w), nil
 		}
+	}
+}
+
+func (a *attempt) hurry() {
+	if a.Hurry != nil {
+		a.Hurry()
 	}
 }
 

@@ -18,6 +18,7 @@ func (a *attempt) isEvicted(ctx context.Context) bool {
 
 // evicted returns the result of an attempt whose cluster was saved. The job has to requeue itself.
 func (a *attempt) evicted(ctx context.Context, w *watcher) Result {
+	a.hurry()
 	a.look(ctx)
 	a.Notice("%v, so the guests were saved as %s and stopped", errEvicted, cmp.Or(a.waitsWith, "a checkpoint"))
 	a.saved, a.fate, a.terminated = true, stopped, time.Now() // the node waits only 30 s for the job

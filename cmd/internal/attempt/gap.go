@@ -42,7 +42,7 @@ func (w *watcher) outputLost() error {
 		return fault.WithHint(w.gap, "the guests have finished, so check their output; to repeat the work, use --fresh")
 	}
 	return fault.WithHint(w.gap,
-		"once that is mended, a job with the same key continues from the newest checkpoint, if there is one, "+
+		"a job with the same key in this directory continues from the newest checkpoint, if there is one, "+
 			"but cannot end with status 0; --fresh starts over")
 }
 

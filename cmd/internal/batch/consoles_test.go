@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"fermata/cmd/internal/attempt"
+	"fermata/protocol/fault"
 )
 
 func TestProgress_ReachesTheNextAttemptUnlessItIsUnreadable(t *testing.T) {
@@ -38,5 +39,22 @@ func TestProgress_ReachesTheNextAttemptUnlessItIsUnreadable(t *testing.T) {
 	must(t, os.WriteFile(r.notes.Path(progressNote), nil, 0o600))
 	if _, earlier = recall(3); !reflect.DeepEqual(earlier.Progress, &attempt.Progress{}) {
 		t.Errorf("with a damaged note, %+v counts as copied", earlier.Progress)
+	}
+}
+
+func TestConclude_KeepsOnlyTheCopyIfTheOutputOfAFinishedJobHasFailed(t *testing.T) {
+	t.Chdir(t.TempDir())
+	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
+	must(t, err)
+	defer full.Close()
+	r := attemptOf(t, "7", 0, full)
+	must(t, r.began(false))
+	_, err = consoles{r}.Write([]byte("line\n"))
+	must(t, err)
+	if err := r.conclude(t.Context(), attempt.Result{}, nil); fault.ClassOf(err) != fault.NoSpace {
+		t.Errorf("the job has ended with %v", err)
+	}
+	if left, err := os.ReadDir(r.notes.Path("")); err != nil || len(left) != 1 || left[0].Name() != consoleNote {
+		t.Errorf("the job has left %v: %v", left, err)
 	}
 }

@@ -179,6 +179,7 @@ func (r *runner) prepare(ctx context.Context) (err error) {
 func (r *runner) run(ctx context.Context) (err error) {
 	// The reader of the output may end with the signal that asks for a last checkpoint.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	defer r.env.RedirectNotices(r.to.err)()
 	if err := r.check(); err != nil {
 		return err
 	}
@@ -245,8 +246,11 @@ func (r *runner) conclude(ctx context.Context, result attempt.Result, err error)
 		result, err = attempt.Result{Outcome: attempt.Paused}, nil
 	}
 	finished := result.Outcome == attempt.Finished
-	if lost := r.closeStreams(); err == nil && finished { // otherwise the next attempt shows the rest
-		err = lost
+	// Unless the job has finished, its next attempt shows the rest.
+	if lost := r.closeStreams(); lost != nil && err == nil && finished {
+		if err = lost; r.isOver(result) { // its checkpoints are gone
+			defer r.forgetState(true)
+		}
 	}
 	status := result.Status
 	if err == nil && finished && status == 0 {

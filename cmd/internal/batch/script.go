@@ -280,9 +280,9 @@ func (r *runner) configureScript(cfg *attempt.Config, target remote.Target, own 
 	s := &r.script
 	switch cfg.Console = io.Discard; {
 	case s.console:
-		cfg.Console = r.env.Stderr
+		cfg.Console = r.to.err
 	case r.containers != nil:
-		cfg.Console = initLines{r.env.Stderr}
+		cfg.Console = initLines{r.to.err}
 	}
 	if cfg.WorksIn = s.Guests[0].Name; s.Previews != nil {
 		cfg.Show = s.Previews.Refresh

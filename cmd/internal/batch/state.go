@@ -2,6 +2,7 @@ package batch
 
 import (
 	"io"
+	"sync/atomic"
 
 	"fermata/cmd/internal/allocation"
 	"fermata/cmd/internal/jobstate"
@@ -92,11 +93,17 @@ func (r *runner) forget(keep ...string) {
 }
 
 // destinations are the standard output and the standard error of a job.
-type destinations struct{ out, err transcript.Destination }
+type destinations struct {
+	out, err transcript.Destination
+	hurry    *atomic.Bool // the job has to take a checkpoint, or to leave
+}
 
 // destinationsOf takes a pipe for the job's log if it leads to a launcher. Any other is the script's own.
 func destinationsOf(stdout, stderr io.Writer, launched bool) destinations {
-	d := destinations{transcript.To(stdout), transcript.To(stderr)}
+	d := destinations{hurry: new(atomic.Bool)}
+	if d.out, d.err = transcript.To(stdout).Hurried(d.hurry), transcript.To(stderr).Hurried(d.hurry); d.out.Same(d.err) {
+		d.err = d.out
+	}
 	d.out.Log, d.err.Log = launched, launched
 	return d
 }

@@ -108,6 +108,7 @@ type place struct {
 	Job     string `json:"job"`
 	From    int64  `json:"from_bytes"`              // the part of the stream before it has gone to the files of other jobs
 	Stopped *int64 `json:"stopped_bytes,omitempty"` // a write has failed at this position
+	Piped   bool   `json:"piped,omitempty"`         // a part has gone to a pipe, whose reader may have ended early
 	// Tee says where the stream begins in each file of a tee that reads it, by path.
 	Tee map[string]beginning `json:"tee,omitempty"`
 
@@ -120,7 +121,9 @@ type place struct {
 }
 
 func (t *Transcript) mark() {
+	piped := t.place.Piped
 	t.marked, t.place = true, place{Job: t.Job, From: min(t.place.From, t.shown), Shown: t.shown, Tee: t.place.Tee}
+	t.place.Piped = piped || t.To.isPipe()
 	if t.To.isFile() {
 		if end, err := t.To.file.Seek(0, io.SeekCurrent); err == nil {
 			t.place.Path, t.place.Inode, t.place.End, t.place.Digest = t.To.path(), t.To.inode(), end, t.To.digest(end)
@@ -162,6 +165,11 @@ func (t *Transcript) locate() {
 		t.shown = from
 	default:
 		t.place.From = t.shown
+	}
+	if t.place.Piped = p.Piped && t.shown > 0; t.place.Piped && !t.To.isPipe() {
+		t.unsure = true
+		t.Notice("the earlier %s went to a pipe, whose reader may not have taken all of it; %s keeps all of it",
+			t.Name, t.Notes.Path(t.Name))
 	}
 }
 

@@ -91,8 +91,8 @@ func (t *Transcript) Forget() {
 // IsEmpty reports whether the stream has nothing yet, as far as its copy shows.
 func (t *Transcript) IsEmpty() bool { return t.length == 0 }
 
-// Unsure reports whether the copy must be kept, because nobody knows whether the destination has all of it.
-func (t *Transcript) Unsure() bool { return t.unsure }
+// Unsure reports whether the copy must be kept, because the destination may not have all of it.
+func (t *Transcript) Unsure() bool { return t.unsure || t.lost != nil }
 
 // Sync makes what has been written outlast a crash of the node: in the destination, or else in the copy.
 func (t *Transcript) Sync() error {

@@ -89,6 +89,23 @@ func TestSync_FailsIfNeitherTheDestinationNorTheCopyHasTheStream(t *testing.T) {
 	}
 }
 
+func TestTranscript_KeepsItsCopyIfAPartHasGoneToAPipe(t *testing.T) {
+	t.Chdir(t.TempDir())
+	cfg := configIn(t, ".")
+	reader, pipe, err := os.Pipe()
+	must(t, err)
+	_, err = attempt(cfg, transcript.To(pipe), "1\n", 2)
+	must(t, errors.Join(err, reader.Close(), pipe.Close()))
+	for _, stream := range []string{"1\n2\n", "1\n2\n3\n"} {
+		f, err := os.OpenFile("out", os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+		must(t, err)
+		unsure, err := attempt(cfg, transcript.To(f), stream, 2)
+		if must(t, errors.Join(err, f.Close())); !unsure {
+			t.Errorf("after %q, the only copy of the first line is removed", stream)
+		}
+	}
+}
+
 func TestTranscript_MakesAFileWhole(t *testing.T) {
 	const long = "a preamble that is longer than the output\n"
 	for name, c := range map[string]struct {
