@@ -74,8 +74,9 @@ type Config struct {
 	Recall func() Earlier
 	Note   func(Progress) error
 
-	// Hurry, if set, is called before a last checkpoint. From then on, Console, Notice and Work must not block for long.
-	Hurry func()
+	// Hurry, if set, is called before a last checkpoint. From then on, Console, Notice and Work must not block for long,
+	// unless the job stays and calls over.
+	Hurry func() (over func())
 
 	Console    io.Writer                        // gets whole lines
 	RawConsole bool                             // keep the escape sequences in them
@@ -338,7 +339,8 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 			a.askEnd(ctx)
 			continue
 		}
-		if a.hurry(); warning == Terminate {
+		over := a.hurry()
+		if warning == Terminate {
 			a.terminated = time.Now()
 		}
 		if warned = warning == Walltime && a.Stay; !warned {
@@ -355,13 +357,15 @@ func (a *attempt) follow(ctx context.Context, w *watcher) (Result, error) {
 			a.awaitBacklog(ctx, w)
 			return a.paused(warning, w), nil
 		}
+		over()
 	}
 }
 
-func (a *attempt) hurry() {
-	if a.Hurry != nil {
-		a.Hurry()
+func (a *attempt) hurry() (over func()) {
+	if a.Hurry == nil {
+		return func() {}
 	}
+	return a.Hurry()
 }
 
 // isLost reports whether the watcher's error means that the job's processes have left its node. That ends the guests,

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -147,5 +148,27 @@ func TestRun_LeavesABacklogForWhichItHasNoTime(t *testing.T) {
 			}
 			d.finish(d.next(j, alone), "5001\n", counted(5001))
 		})
+	}
+}
+
+func TestRun_HurriesItsOutputOnlyWhileItHasTo(t *testing.T) {
+	t.Parallel()
+	d, released := newDirectory(t), make(chan struct{})
+	var hurries, over atomic.Int32
+	j := d.submit(alone, func(c *attempt.Config) {
+		c.Console, c.Stay = heldBack{d, released}, true
+		c.Hurry = func() func() {
+			if hurries.Add(1) == 2 {
+				close(released)
+			}
+			return func() { over.Add(1) }
+		}
+	}).running()
+	d.show("1\nheld\n")
+	j.warnings <- attempt.Walltime
+	d.await("the job runs on", func() bool { return over.Load() == 1 })
+	d.leave(j.nodes[0])
+	if j.want(attempt.Result{Outcome: attempt.Paused, Evicted: true}); over.Load() != 1 {
+		t.Error("the job has waited for its output again")
 	}
 }

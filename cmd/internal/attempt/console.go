@@ -114,8 +114,8 @@ func (c *console) turnTo(ctx context.Context, epoch uint64) {
 	c.halt()
 	c.epoch, c.off, c.reading = epoch, false, reading{}
 	c.change(func(m *Mark) {
-		if m.Epoch >= epoch { // it is that of an earlier cluster with this name
-			*m = Mark{Position: Position{Epoch: epoch}}
+		if m.Epoch >= epoch { // it is unknown, or that of an earlier cluster with this name
+			m.Position, m.Left = Position{Epoch: epoch}, Rest{}
 		}
 	})
 }

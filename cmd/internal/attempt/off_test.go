@@ -89,3 +89,36 @@ func TestRun_NeedsNoCheckpointWithTheEndOfAGuestThatItHasRead(t *testing.T) {
 	j.preempt()
 	d.finish(d.next(j, secondOff(true)), "", "g2: done\n")
 }
+
+// unfollowed lets no console of g2 be followed.
+type unfollowed struct{ attempt.Conn }
+
+func (u unfollowed) Console(
+	ctx context.Context, req *api.ConsoleRequest, options ...grpc.CallOption,
+) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
+	if req.GetGuest() == "g2" && req.GetFollow() {
+		return nil, fault.New(fault.Unavailable, "the agent has ended")
+	}
+	return u.Conn.Console(ctx, req, options...)
+}
+
+func TestRun_LooksForTheEndOfAGuestThatHasPoweredOffBeforeItSucceeds(t *testing.T) {
+	t.Parallel()
+	d := newDirectory(t)
+	d.setConsoles(coordinatortest.Consoles{Older: true})
+	broken := through(func(conn attempt.Conn) attempt.Conn { return unfollowed{conn} })
+	j := d.next(d.offUnseen(), secondOff(false), broken).running()
+	d.print("g1", "fermata-exit 0\n")
+	_, err := j.wait()
+	wantClass(t, err, fault.NoSpace, "guest g2 had powered off")
+}
+
+func TestRun_NeedsNoEndOfAGuestThatHasPoweredOffIfItHasNoNotes(t *testing.T) {
+	t.Parallel()
+	d := newDirectory(t)
+	d.setConsoles(coordinatortest.Consoles{Older: true})
+	d.readOnly.Store(true)
+	j := d.submit().running()
+	must(t, j.checkpoint())
+	d.finish(d.next(j, secondOff(true)), "", "")
+}

@@ -56,8 +56,8 @@ func (c *console) mark() (m Mark) {
 }
 
 func (c *console) change(change func(*Mark)) {
-	c.writing.Lock()
-	defer c.writing.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	m, known := c.progress.Guests[c.guest]
 	if !known {
 		m.Epoch, m.Whole = c.progress.From, c.progress.From != 0
@@ -95,15 +95,18 @@ func (w *watcher) keepNoting(ctx context.Context) (stop func() error) {
 	note := func() (bool, error) {
 		w.writing.Lock()
 		defer w.writing.Unlock()
-		if noted != nil && maps.Equal(noted, w.progress.Guests) {
+		w.mu.Lock()
+		now := Progress{Guests: maps.Clone(w.progress.Guests), From: w.progress.From}
+		w.mu.Unlock()
+		if noted != nil && maps.Equal(noted, now.Guests) {
 			return false, nil
 		}
-		err := w.Note(w.progress)
+		err := w.Note(now)
 		if err != nil && failed == nil {
 			w.Notice("cannot note how far the consoles have been copied, so the next job may repeat or omit lines: %v", err)
 		}
 		if failed, noted = err, nil; err == nil {
-			noted = maps.Clone(w.progress.Guests)
+			noted = now.Guests
 		}
 		return false, nil
 	}

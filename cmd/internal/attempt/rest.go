@@ -27,7 +27,7 @@ func (a *attempt) readRest(ctx context.Context, w *watcher, result Result) (Resu
 	switch {
 	case status != 0:
 	case !told && result.Outcome != Finished:
-		a.leaveRest(w, a.lacks)
+		a.leaveRest(w)
 		return result, nil
 	case a.fate != stopped:
 		unread := a.readOut(ctx, w)
@@ -38,7 +38,7 @@ func (a *attempt) readRest(ctx context.Context, w *watcher, result Result) (Resu
 			return Result{}, unread
 		}
 	case slices.ContainsFunc(w.inOrder(), a.mayGoOn): // the next attempt finds the status in the checkpoint
-		a.leaveRest(w, a.mayGoOn)
+		a.leaveRest(w)
 		return Result{Outcome: Paused, Interrupted: !a.terminated.IsZero() && !result.Evicted, Evicted: result.Evicted}, nil
 	}
 	return Result{Outcome: Finished, Status: status, Evicted: result.Evicted}, nil
@@ -48,7 +48,7 @@ func (a *attempt) readRest(ctx context.Context, w *watcher, result Result) (Resu
 func (a *attempt) lacks(c *console) bool { return !c.hasTold && (!c.drained || c.epoch < a.latest) }
 
 // mayGoOn reports whether the job needs more of a console before it can succeed.
-func (a *attempt) mayGoOn(c *console) bool { return a.lacks(c) || !c.resumed || c.hasBegunStatus() }
+func (a *attempt) mayGoOn(c *console) bool { return a.lacks(c) || c.hasBegunStatus() }
 
 // glanceAt copies consoles that may be gone. It goes on after a second only with those that deliver.
 func (a *attempt) glanceAt(ctx context.Context, w *watcher) {
@@ -81,11 +81,15 @@ func (a *attempt) glanceAt(ctx context.Context, w *watcher) {
 // readOn copies what the latest incarnation of a guest has printed by now.
 func (c *console) readOn(ctx context.Context, conn Conn, latest uint64) (err error) {
 	c.turnTo(ctx, latest)
-	c.drained, err = c.copyRest(ctx, conn)
-	if c.drained = c.drained || err == nil && c.off; !c.drained && err == nil {
+	if c.drained, err = c.copyRest(ctx, conn); c.drained || err != nil {
+		return err
+	}
+	if !c.off {
 		return fault.New(fault.NotFound, "its node does not have it")
 	}
-	return err
+	c.settleOff()
+	c.drained = true
+	return nil
 }
 
 // readOut copies the consoles of a job that is about to succeed. It gives up when it has made no progress for Patience.
@@ -116,15 +120,15 @@ func (a *attempt) readOut(ctx context.Context, w *watcher) (unread error) {
 
 // leaveRest leaves to the next attempt what this one has not copied. Without a last checkpoint, the guests print most
 // of that again.
-func (a *attempt) leaveRest(w *watcher, unread func(*console) bool) {
+func (a *attempt) leaveRest(w *watcher) {
 	if a.fate == abandoned {
 		return
 	}
 	for _, c := range w.inOrder() {
 		c.epoch = cmp.Or(c.epoch, a.latest) // the watcher may never have seen the guest
-		c.leave(unread(c))
+		c.leave(a.lacks(c))
 	}
-	if slices.ContainsFunc(w.inOrder(), unread) {
+	if slices.ContainsFunc(w.inOrder(), a.lacks) {
 		a.Notice("the job may not have copied all lines of the consoles; the next job in this directory prints the rest")
 	}
 }

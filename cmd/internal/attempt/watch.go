@@ -34,15 +34,15 @@ type watcher struct {
 	resets   map[string]uint64   // by guest, at the previous look; only run uses it
 	consoles map[string]*console // by guest; it belongs to run until that returns
 
-	writing  sync.Mutex // serialises the calls of Console and Note
-	progress Progress   // guarded by writing
-	hadGap   bool       // see Earlier
-	backlog  backlog
+	writing sync.Mutex // serialises the calls of Console and Note
+	hadGap  bool       // see Earlier
+	backlog backlog
 
-	mu     sync.Mutex
-	told   bool  // a guest has printed its status; guarded by mu
-	status int   // the first status other than 0; guarded by mu
-	gap    error // the first in a console; guarded by mu
+	mu       sync.Mutex
+	told     bool     // a guest has printed its status; guarded by mu
+	status   int      // the first status other than 0; guarded by mu
+	gap      error    // the first in a console; guarded by mu
+	progress Progress // guarded by mu
 }
 
 func newWatcher(cfg Config, cluster string) *watcher {

@@ -30,10 +30,10 @@ func (r *runner) recallProgress() attempt.Earlier {
 	case err == nil:
 	case !absent:
 		r.env.Notice("the job repeats the lines of the consoles that its checkpoint has: %v", err)
-	case r.requeued && r.streams[0].IsEmpty(): // the job cannot keep notes; an earlier release would have left its copy
+	case r.requeued && !r.keepsNotes():
 		earlier.Gap = true
 		r.env.Notice("no attempt has noted how far it has copied the consoles, so the job prints all that its " +
-			"checkpoint has of them")
+			"checkpoint has of them; earlier lines may be missing")
 	default:
 		earlier.Progress = nil
 		r.env.Notice("no job has noted in this directory how far it has copied the consoles, " +
@@ -41,3 +41,13 @@ func (r *runner) recallProgress() attempt.Earlier {
 	}
 	return earlier
 }
+
+// keepsNotes reports whether the job could write a note when its guests began to run.
+func (r *runner) keepsNotes() bool {
+	_, err := jobstate.Load[string](r.notes, ownerNote)
+	return err == nil
+}
+
+// hasDroppedLines reports whether a job whose output has failed cannot leave the rest to its next attempt. The guests
+// keep only the output of a command.
+func (r *runner) hasDroppedLines() bool { return r.script.Command == nil && !r.streams[0].HasCopy() }

@@ -18,16 +18,14 @@ func TestProgress_ReachesTheNextAttemptUnlessItIsUnreadable(t *testing.T) {
 		must(t, r.began(true))
 		return r, r.recallProgress()
 	}
-	if _, earlier := recall(0); earlier != (attempt.Earlier{}) {
+	r, earlier := recall(1)
+	if earlier != (attempt.Earlier{}) {
 		t.Errorf("a job in a new directory: %+v", earlier)
 	}
-	r, earlier := recall(1)
+	r.forget()
+	earlier = r.recallProgress()
 	if !reflect.DeepEqual(earlier, attempt.Earlier{Progress: &attempt.Progress{}, Gap: true}) {
-		t.Errorf("a requeued job without notes: %+v", earlier)
-	}
-	_, err := consoles{r}.Write([]byte("line\n"))
-	if must(t, err); r.recallProgress() != (attempt.Earlier{}) {
-		t.Errorf("with the notes of an earlier release: %+v", r.recallProgress())
+		t.Errorf("a requeued job that can keep no notes: %+v", earlier)
 	}
 	noted := attempt.Progress{Guests: map[string]attempt.Mark{"g1": {Position: attempt.Position{Epoch: 2, Offset: 9}}}}
 	must(t, r.noteProgress(noted))
@@ -56,5 +54,24 @@ func TestConclude_KeepsOnlyTheCopyIfTheOutputOfAFinishedJobHasFailed(t *testing.
 	}
 	if left, err := os.ReadDir(r.notes.Path("")); err != nil || len(left) != 1 || left[0].Name() != consoleNote {
 		t.Errorf("the job has left %v: %v", left, err)
+	}
+}
+
+func TestConclude_PausesOnlyIfTheOutputOrItsCopyHasTheLines(t *testing.T) {
+	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
+	must(t, err)
+	defer full.Close()
+	for _, copied := range []bool{true, false} {
+		t.Chdir(t.TempDir())
+		r := attemptOf(t, "7", 0, full)
+		if must(t, r.began(false)); !copied {
+			must(t, os.Mkdir(r.notes.Path(consoleNote), 0o700))
+		}
+		_, err = consoles{r}.Write([]byte("line\n"))
+		must(t, err)
+		err = r.conclude(t.Context(), attempt.Result{Outcome: attempt.Paused, Interrupted: true}, nil)
+		if errors.Is(err, statusOf(exitPaused)) != copied {
+			t.Errorf("with a copy (%t), the job has ended with %v", copied, err)
+		}
 	}
 }

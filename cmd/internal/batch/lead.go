@@ -86,9 +86,7 @@ func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, err
 				r.script.Stdin.Signalled()
 			} else if w != attempt.Continued {
 				r.script.Stdin.Doubt()
-			}
-			if s != syscall.SIGCONT { // the attempt may be blocked in a notice
-				r.to.hurry.Store(true)
+				r.to.beginHurry() // the attempt may be blocked in a notice
 			}
 			if s == os.Interrupt && r.local {
 				r.env.Notice("interrupted: the job is being saved")
@@ -124,7 +122,7 @@ func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, err
 		Margin: r.margin, Stay: r.atWalltime == atIgnore, Patience: r.patience, Poll: 2 * time.Second,
 		Requeued: r.requeued, Began: r.began, Missed: r.noteGap, Recall: r.recallProgress, Note: r.noteProgress,
 		Console: consoles{r}, RawConsole: r.rawConsole, Notice: r.env.Notice,
-		Hurry: func() { r.to.hurry.Store(true) },
+		Hurry: r.to.beginHurry,
 	}
 	if r.script.Command != nil {
 		r.configureScript(&cfg, target, held.site)

@@ -246,8 +246,8 @@ func (r *runner) conclude(ctx context.Context, result attempt.Result, err error)
 		result, err = attempt.Result{Outcome: attempt.Paused}, nil
 	}
 	finished := result.Outcome == attempt.Finished
-	// Unless the job has finished, its next attempt shows the rest.
-	if lost := r.closeStreams(); lost != nil && err == nil && finished {
+	lost := r.closeStreams()
+	if lost != nil && err == nil && (finished || r.hasDroppedLines()) { // otherwise the next attempt shows the rest
 		if err = lost; r.isOver(result) { // its checkpoints are gone
 			defer r.forgetState(true)
 		}

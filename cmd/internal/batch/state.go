@@ -95,12 +95,17 @@ func (r *runner) forget(keep ...string) {
 // destinations are the standard output and the standard error of a job.
 type destinations struct {
 	out, err transcript.Destination
-	hurry    *atomic.Bool // the job has to take a checkpoint, or to leave
+	hurry    *atomic.Int32 // counts the reasons for which the job must not wait for their readers
+}
+
+func (d destinations) beginHurry() (over func()) {
+	d.hurry.Add(1)
+	return func() { d.hurry.Add(-1) }
 }
 
 // destinationsOf takes a pipe for the job's log if it leads to a launcher. Any other is the script's own.
 func destinationsOf(stdout, stderr io.Writer, launched bool) destinations {
-	d := destinations{hurry: new(atomic.Bool)}
+	d := destinations{hurry: new(atomic.Int32)}
 	if d.out, d.err = transcript.To(stdout).Hurried(d.hurry), transcript.To(stderr).Hurried(d.hurry); d.out.Same(d.err) {
 		d.err = d.out
 	}

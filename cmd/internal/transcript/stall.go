@@ -20,9 +20,9 @@ const (
 
 var errStalled = errors.New("its reader takes nothing")
 
-// Hurried returns the destination with writes that fail, instead of waiting for ever for the reader of a pipe, once
-// hurry is set. Such a reader must not keep a job from its last checkpoint.
-func (d Destination) Hurried(hurry *atomic.Bool) Destination {
+// Hurried returns the destination with writes that fail, instead of waiting for ever for the reader of a pipe, while
+// hurry is above 0. Such a reader must not keep a job from its last checkpoint.
+func (d Destination) Hurried(hurry *atomic.Int32) Destination {
 	if d.isPipe() {
 		d.Writer = &pipeWriter{file: d.file, hurry: hurry, limit: stallLimit}
 	}
@@ -31,7 +31,7 @@ func (d Destination) Hurried(hurry *atomic.Bool) Destination {
 
 type pipeWriter struct {
 	file  *os.File
-	hurry *atomic.Bool
+	hurry *atomic.Int32
 	limit time.Duration
 
 	mu   sync.Mutex // serialises writes
@@ -55,7 +55,7 @@ func (w *pipeWriter) awaitRoom() error {
 	for patience := time.Duration(0); !w.isReady(patience); patience = stallPoll {
 		if w.full.IsZero() {
 			w.full = time.Now()
-		} else if w.hurry.Load() && time.Since(w.full) > w.limit {
+		} else if w.hurry.Load() > 0 && time.Since(w.full) > w.limit {
 			return errStalled
 		}
 	}

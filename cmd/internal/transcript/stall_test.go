@@ -17,7 +17,7 @@ func TestHurried_GivesUpAStalledPipeOnlyInAHurry(t *testing.T) {
 	}
 	defer reader.Close()
 	defer pipe.Close()
-	var hurry atomic.Bool
+	var hurry atomic.Int32
 	to := To(pipe).Hurried(&hurry)
 	to.Writer.(*pipeWriter).limit = time.Nanosecond
 	text := bytes.Repeat([]byte("0123456789\n"), 100_000)
@@ -33,7 +33,7 @@ func TestHurried_GivesUpAStalledPipeOnlyInAHurry(t *testing.T) {
 	if n, err := to.Write(text); n != len(text) || err != nil || !bytes.Equal(<-got, text) {
 		t.Fatalf("a reader that was late has got %d bytes: %v", n, err)
 	}
-	hurry.Store(true)
+	hurry.Add(1)
 	n, err := to.Write(text)
 	if !errors.Is(err, errStalled) || !bytes.Equal(<-read(n), text[:n]) {
 		t.Fatalf("without a reader, it has written %d bytes: %v", n, err)

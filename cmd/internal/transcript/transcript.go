@@ -88,8 +88,8 @@ func (t *Transcript) Forget() {
 	t.place, t.read, t.unsure, t.lost = place{}, 0, false, nil
 }
 
-// IsEmpty reports whether the stream has nothing yet, as far as its copy shows.
-func (t *Transcript) IsEmpty() bool { return t.length == 0 }
+// HasCopy reports whether the copy has all of the stream.
+func (t *Transcript) HasCopy() bool { return !t.broken }
 
 // Unsure reports whether the copy must be kept, because the destination may not have all of it.
 func (t *Transcript) Unsure() bool { return t.unsure || t.lost != nil }
