@@ -172,3 +172,17 @@ func TestRun_HurriesItsOutputOnlyWhileItHasTo(t *testing.T) {
 		t.Error("the job has waited for its output again")
 	}
 }
+
+func TestRun_FinishesIfItIsTerminatedWhileItCopiesGuestsThatAreOff(t *testing.T) {
+	t.Parallel()
+	d, seen := newDirectory(t), new(atomic.Bool)
+	j := d.behind(counted(100), failing(fault.Invalid, func() {}), intercepted{cluster: func(c *api.Cluster) {
+		seen.CompareAndSwap(false, c.Guests[0].GetEnding() != 0)
+	}}.install)
+	d.nodes[0].EndAs(cluster, "g1", "powered off", api.GuestEnding_GUEST_ENDING_POWERED_OFF)
+	d.await("the job sees that", seen.Load)
+	j.warnings <- attempt.Terminate
+	if j.want(attempt.Result{}); d.shown() != counted(100) {
+		t.Errorf("the output is %q", d.shown())
+	}
+}

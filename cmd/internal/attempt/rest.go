@@ -26,7 +26,7 @@ func (a *attempt) readRest(ctx context.Context, w *watcher, result Result) (Resu
 	status, told := w.toldStatus()
 	switch {
 	case status != 0:
-	case !told && result.Outcome != Finished:
+	case !told && result.Outcome != Finished && !a.hasCopiedToTheEnd(w):
 		a.leaveRest(w)
 		return result, nil
 	case a.fate != stopped:
@@ -46,6 +46,11 @@ func (a *attempt) readRest(ctx context.Context, w *watcher, result Result) (Resu
 
 // lacks reports whether a console may have lines that the job has not copied.
 func (a *attempt) lacks(c *console) bool { return !c.hasTold && (!c.drained || c.epoch < a.latest) }
+
+// hasCopiedToTheEnd reports whether all guests have powered off, and the job has all their lines.
+func (a *attempt) hasCopiedToTheEnd(w *watcher) bool {
+	return len(w.consoles) > 0 && !slices.ContainsFunc(w.inOrder(), func(c *console) bool { return !c.off || a.lacks(c) })
+}
 
 // mayGoOn reports whether the job needs more of a console before it can succeed.
 func (a *attempt) mayGoOn(c *console) bool { return a.lacks(c) || c.hasBegunStatus() }
