@@ -3,13 +3,18 @@ package batch
 import (
 	"errors"
 	"io/fs"
+	"os"
 
 	"fermata/cmd/internal/attempt"
 	"fermata/cmd/internal/jobstate"
+	"fermata/protocol/fault"
 )
 
-// progressNote says how far the consoles have been copied, if they are the job's output.
-const progressNote = "progress.json"
+// The notes of a job whose output is its consoles.
+const (
+	progressNote = "progress.json" // how far they have been copied
+	unshownNote  = "unshown.json"  // the ID of a job that has finished, and whose output is only in its copy
+)
 
 // consoles passes the lines of consoles to the stream that the job opens once its guests run.
 type consoles struct{ *runner }
@@ -51,3 +56,20 @@ func (r *runner) keepsNotes() bool {
 // hasDroppedLines reports whether a job whose output has failed cannot leave the rest to its next attempt. The guests
 // keep only the output of a command.
 func (r *runner) hasDroppedLines() bool { return r.script.Command == nil && !r.streams[0].HasCopy() }
+
+// keepOnlyCopy is forgetState for a job that is over, but whose output has failed.
+func (r *runner) keepOnlyCopy() {
+	if r.forgetState(true); !r.hasDroppedLines() {
+		_ = jobstate.Save(r.notes, unshownNote, r.id) // the job's error names the copy
+	}
+}
+
+// spareCopy keeps the next job from removing that copy.
+func (r *runner) spareCopy() error {
+	_, noted := os.Stat(r.notes.Path(unshownNote))
+	if _, kept := os.Stat(r.notes.Path(consoleNote)); noted != nil || kept != nil || r.request.Fresh {
+		return nil
+	}
+	return fault.WithHint(fault.New(fault.Exists, "an earlier job has finished, and its output is only in %s",
+		r.notes.Path(consoleNote)), "move that file away, or discard it with --fresh")
+}

@@ -52,9 +52,14 @@ func TestConclude_KeepsOnlyTheCopyIfTheOutputOfAFinishedJobHasFailed(t *testing.
 	if err := r.conclude(t.Context(), attempt.Result{}, nil); fault.ClassOf(err) != fault.NoSpace {
 		t.Errorf("the job has ended with %v", err)
 	}
-	if left, err := os.ReadDir(r.notes.Path("")); err != nil || len(left) != 1 || left[0].Name() != consoleNote {
-		t.Errorf("the job has left %v: %v", left, err)
+	if _, err := os.Stat(r.notes.Path(ownerNote)); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the job has left notes of work that is over: %v", err)
 	}
+	if err := attemptOf(t, "7", 0, io.Discard).began(false); fault.ClassOf(err) != fault.Exists {
+		t.Errorf("the next job has begun with %v", err)
+	}
+	must(t, os.Remove(r.notes.Path(consoleNote)))
+	must(t, attemptOf(t, "7", 0, io.Discard).began(false))
 }
 
 func TestConclude_PausesOnlyIfTheOutputOrItsCopyHasTheLines(t *testing.T) {

@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -41,7 +42,7 @@ func (r *runner) began(restarted bool) error {
 		return fault.New(fault.NotFound,
 			"no job with the key %s has left a checkpoint, so there is nothing to deliver", r.key)
 	}
-	check := r.missCheckpoints
+	check := r.mayBoot
 	if restarted {
 		check = r.compareLocal
 	}
@@ -60,6 +61,9 @@ func (r *runner) began(restarted bool) error {
 	r.openStreams(r.notes, "")
 	return nil
 }
+
+// mayBoot refuses guests that have booted, if that gives up the work of an earlier job.
+func (r *runner) mayBoot() error { return cmp.Or(r.missCheckpoints(), r.spareCopy()) }
 
 // lead anchors a new attempt on all nodes, and leads it.
 func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, error) {

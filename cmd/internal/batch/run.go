@@ -249,7 +249,7 @@ func (r *runner) conclude(ctx context.Context, result attempt.Result, err error)
 	lost := r.closeStreams()
 	if lost != nil && err == nil && (finished || r.hasDroppedLines()) { // otherwise the next attempt shows the rest
 		if err = lost; r.isOver(result) { // its checkpoints are gone
-			defer r.forgetState(true)
+			defer r.keepOnlyCopy()
 		}
 	}
 	status := result.Status

@@ -211,7 +211,7 @@ func (t *Transcript) show(part []byte) bool {
 		t.mark()
 	}
 	if err != nil && t.failure == nil {
-		t.Notice("cannot write the job's %s; it runs on, but fails unless this passes: %v", t.Name, err)
+		t.Notice("cannot write the job's %s; it runs on, but fails if that is still so at its end: %v", t.Name, err)
 	}
 	if err != nil && (n > 0 || t.failure == nil) {
 		t.place.Stopped, t.marked = new(t.shown), false
