@@ -90,7 +90,10 @@ func (c *console) noteEnd(g *api.GuestStatus, found bool) {
 		if !found && c.Work == nil {
 			c.settleOff()
 		}
-		c.flush()
+		finder := c.exits // a guest that has failed completes any other line after its restart
+		if _, isStatus := finder.scan(string(c.line)); isStatus || isOff(g) {
+			c.flush()
+		}
 		c.change(func(m *Mark) { m.Whole = isOff(g) })
 		c.drained, c.complete = true, true
 	}

@@ -28,6 +28,23 @@ func TestRun_FindsAStatusThatACheckpointHasCut(t *testing.T) {
 	}
 }
 
+func TestRun_EndsTheLastLineOfAFailedGuestOnlyIfItIsAStatus(t *testing.T) {
+	t.Parallel()
+	for before, after := range map[string]string{"ferm": "ata-exit 3\n", "fermata-exit 3": ""} {
+		d := newDirectory(t)
+		j := d.submit(alone, intercepted{cluster: func(c *api.Cluster) { c.Recovery = nil }}.install).running()
+		d.show("ready\n" + before)
+		must(t, j.checkpoint())
+		if d.nodes[0].EndAs(cluster, "g1", "panic", api.GuestEnding_GUEST_ENDING_PANICKED); after != "" {
+			_, err := j.wait()
+			wantClass(t, err, fault.Aborted, "has failed")
+			j = d.next(j, alone).running()
+			d.print("g1", after+"fermata-exit 0\n")
+		}
+		j.want(attempt.Result{Status: 3})
+	}
+}
+
 func TestRun_FindsAStatusFromBeforeItsCheckpoint(t *testing.T) {
 	t.Parallel()
 	d := newDirectory(t)
