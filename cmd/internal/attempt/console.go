@@ -24,8 +24,9 @@ const maxLine = 64 << 10
 // console copies the console of one guest.
 type console struct {
 	*watcher
-	guest    string
-	labelled bool // lines begin with the guest's name
+	guest string
+	label string   // begins each line
+	shown []string // the lines after its mark that the output has already; they belong to the goroutine that copies
 
 	stop context.CancelFunc // ends the goroutine that copies
 	done chan struct{}      // closed when it has ended; nil before the first
@@ -46,6 +47,19 @@ type reading struct {
 	drained  bool // its node has sent all its output
 	complete bool // likewise, and it has ended by itself, so its last line has been dealt with
 	hasTold  bool // it has printed its status
+}
+
+func (w *watcher) newConsole(guest string, labelled bool) *console {
+	c := &console{watcher: w, guest: guest}
+	if labelled {
+		c.label = guest + ": "
+	}
+	for line := range strings.Lines(w.unnoted) {
+		if strings.HasPrefix(line, c.label) {
+			c.shown = append(c.shown, line)
+		}
+	}
+	return c
 }
 
 // keepCopying makes sure that a goroutine copies the console of the guest's present incarnation. It reports whether
@@ -259,10 +273,13 @@ func (c *console) write(line string) {
 	if !c.RawConsole { // the job may be interactive, and its output file is read on a terminal
 		line = string(new(text.Filter).Append(nil, []byte(line)))
 	}
-	if c.labelled {
-		line = c.guest + ": " + line
+	line = c.label + line + "\n"
+	if c.at.Epoch != c.epoch && len(c.shown) > 0 && c.shown[0] == line {
+		c.shown = c.shown[1:]
+		return
 	}
+	c.shown = nil
 	c.writing.Lock()
 	defer c.writing.Unlock()
-	_, _ = io.WriteString(c.Console, line+"\n") // the caller learns of a full disk from its writer
+	_, _ = io.WriteString(c.Console, line) // the caller learns of a full disk from its writer
 }

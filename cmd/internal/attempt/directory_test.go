@@ -39,6 +39,7 @@ type directory struct {
 	mu       sync.Mutex
 	output   string // guarded by mu
 	progress []byte // guarded by mu
+	noted    int    // so much of the output; guarded by mu
 	gap      bool   // guarded by mu
 }
 
@@ -92,6 +93,7 @@ func (d *directory) note(p attempt.Progress) (err error) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.noted = len(d.output)
 	d.progress, err = json.Marshal(p)
 	return err
 }
@@ -100,6 +102,7 @@ func (d *directory) recall() (earlier attempt.Earlier) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if earlier.Gap = d.gap; d.progress != nil {
+		earlier.Unnoted = d.output[d.noted:]
 		if err := json.Unmarshal(d.progress, &earlier.Progress); err != nil {
 			d.t.Error(err)
 		}

@@ -46,6 +46,7 @@ type Progress struct {
 // Earlier is what earlier attempts have noted.
 type Earlier struct {
 	Progress *Progress // nil: unknown
+	Unnoted  string    // the lines that Console has got after that note
 	Gap      bool      // the user knows that lines may be missing, so only a new gap ends the attempt
 }
 
@@ -78,14 +79,15 @@ func (w *watcher) recall(restarted bool, firstEpoch uint64) {
 	if w.Work == nil && w.Recall != nil {
 		earlier = w.Recall()
 	}
+	w.unnoted = earlier.Unnoted
 	if w.hadGap, w.progress.From = earlier.Gap, firstEpoch; earlier.Progress != nil {
 		w.progress.From = earlier.Progress.From
 		maps.Copy(w.progress.Guests, earlier.Progress.Guests)
 	}
 }
 
-// keepNoting notes the progress after each poll. If the job is killed, its next attempt therefore repeats a few lines.
-// stop notes it for the last time, and fails if the next attempt will not know of lines that it is to print.
+// keepNoting notes the progress after each poll. stop notes it for the last time, and fails if the next attempt
+// will not know of lines that it is to print.
 func (w *watcher) keepNoting(ctx context.Context) (stop func() error) {
 	if w.Work != nil || w.Note == nil {
 		return func() error { return nil }

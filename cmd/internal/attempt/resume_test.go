@@ -34,6 +34,23 @@ func TestRun_PrintsWhatItsKilledPredecessorHasNotCopied(t *testing.T) {
 	d.finish(d.next(j, alone), "3\n", "1\n2\n3\n")
 }
 
+func TestRun_RepeatsNoLineBeforeTheCheckpointThatWasCopiedButNotNoted(t *testing.T) {
+	t.Parallel()
+	d := newDirectory(t)
+	j := d.submit().running()
+	d.await("the job notes its progress", func() bool { return d.recall().Progress != nil })
+	d.readOnly.Store(true)
+	for _, guest := range []string{"g2", "g1"} {
+		d.print(guest, "step\nstep\n")
+		d.await("the job copies that", func() bool { return strings.Count(d.shown(), guest) == 2 })
+	}
+	must(t, j.checkpoint())
+	d.show("step\nlater\n")
+	d.await("the job copies that", func() bool { return strings.Contains(d.shown(), "later") })
+	before := d.shown()
+	d.finish(d.next(j), "step\n", before+"g1: step\n")
+}
+
 func TestRun_PrintsWhatIncarnationsHavePrintedUnseen(t *testing.T) {
 	t.Parallel()
 	for name, killed := range map[string]bool{"in this attempt": false, "in the previous one": true} {

@@ -36,6 +36,7 @@ type watcher struct {
 
 	writing sync.Mutex // serialises the calls of Console and Note
 	hadGap  bool       // see Earlier
+	unnoted string     // likewise
 	backlog backlog
 
 	mu       sync.Mutex
@@ -120,7 +121,7 @@ func (w *watcher) forEach(c *api.Cluster, do func(*console, *api.GuestStatus)) {
 	var all sync.WaitGroup
 	for _, g := range c.GetGuests() {
 		if w.consoles[g.Name] == nil {
-			w.consoles[g.Name] = &console{watcher: w, guest: g.Name, labelled: len(c.Guests) > 1}
+			w.consoles[g.Name] = w.newConsole(g.Name, len(c.Guests) > 1)
 		}
 		one := w.consoles[g.Name]
 		all.Go(func() { do(one, g) })

@@ -16,23 +16,33 @@ const (
 	unshownNote  = "unshown.json"  // the ID of a job that has finished, and whose output is only in its copy
 )
 
+// maxUnnoted is as much as a checkpoint has of one console.
+const maxUnnoted = 4 << 20
+
 // consoles passes the lines of consoles to the stream that the job opens once its guests run.
 type consoles struct{ *runner }
 
 func (c consoles) Write(line []byte) (int, error) { return c.streams[0].Write(line) }
 
+// progress is the content of the progressNote.
+type progress struct {
+	attempt.Progress
+	Copied int64 `json:"copied_bytes"` // the length of the output at that time
+}
+
 func (r *runner) noteProgress(p attempt.Progress) error {
 	if err := r.streams[0].Sync(); err != nil {
 		return err
 	}
-	return jobstate.Save(r.notes, progressNote, p)
+	return jobstate.Save(r.notes, progressNote, progress{p, r.streams[0].Len()})
 }
 
 func (r *runner) recallProgress() attempt.Earlier {
-	p, err := jobstate.Load[attempt.Progress](r.notes, progressNote)
-	earlier := attempt.Earlier{Progress: &p, Gap: r.gaps.earlier != ""}
+	p, err := jobstate.Load[progress](r.notes, progressNote)
+	earlier := attempt.Earlier{Progress: &p.Progress, Gap: r.gaps.earlier != ""}
 	switch absent := errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission); {
 	case err == nil:
+		earlier.Unnoted = r.streams[0].After(p.Copied, maxUnnoted)
 	case !absent:
 		r.env.Notice("the job repeats the lines of the consoles that its checkpoint has: %v", err)
 	case r.requeued && !r.keepsNotes():

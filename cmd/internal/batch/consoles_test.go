@@ -28,7 +28,13 @@ func TestProgress_ReachesTheNextAttemptUnlessItIsUnreadable(t *testing.T) {
 		t.Errorf("a requeued job that can keep no notes: %+v", earlier)
 	}
 	noted := attempt.Progress{Guests: map[string]attempt.Mark{"g1": {Position: attempt.Position{Epoch: 2, Offset: 9}}}}
-	must(t, r.noteProgress(noted))
+	_, before := consoles{r}.Write([]byte("noted\n"))
+	must(t, errors.Join(before, r.noteProgress(noted)))
+	_, err := consoles{r}.Write([]byte("not noted\n"))
+	must(t, err)
+	if _, earlier := recall(2); earlier.Unnoted != "not noted\n" {
+		t.Errorf("after a kill: %+v", earlier)
+	}
 	r.noteGap(errors.New("lines are missing"))
 	r.forgetState(false)
 	if r, earlier = recall(2); !reflect.DeepEqual(earlier, attempt.Earlier{Progress: &noted, Gap: true}) {

@@ -88,6 +88,17 @@ func (t *Transcript) Forget() {
 	t.place, t.read, t.unsure, t.lost = place{}, 0, false, nil
 }
 
+// Len returns the length of the stream.
+func (t *Transcript) Len() int64 { return t.length }
+
+// After returns at most limit bytes of the stream from an offset on, as far as the copy has them.
+func (t *Transcript) After(offset, limit int64) string {
+	if offset >= t.length {
+		return ""
+	}
+	return string(t.at(offset, min(limit, t.length-offset)))
+}
+
 // HasCopy reports whether the copy has all of the stream.
 func (t *Transcript) HasCopy() bool { return !t.broken }
 
