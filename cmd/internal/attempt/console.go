@@ -113,8 +113,8 @@ func (c *console) noteEnd(g *api.GuestStatus, found bool) {
 	}
 }
 
-// turnTo goes over to a later incarnation of the guest, unless ctx ends first. A stream that still delivers may end,
-// because the checkpoint has only the end of the console, and nothing that a failing guest has printed after it.
+// turnTo goes over to a later incarnation of the guest, unless ctx ends first. It waits for a stream that still
+// delivers, because the checkpoint has only the end of the console, and not the last words of a failing guest.
 func (c *console) turnTo(ctx context.Context, epoch uint64) {
 	if epoch <= c.epoch {
 		return
@@ -274,7 +274,7 @@ func (c *console) write(line string) {
 		line = string(new(text.Filter).Append(nil, []byte(line)))
 	}
 	line = c.label + line + "\n"
-	if c.at.Epoch != c.epoch && len(c.shown) > 0 && c.shown[0] == line {
+	if c.isSaved() && len(c.shown) > 0 && c.shown[0] == line {
 		c.shown = c.shown[1:]
 		return
 	}

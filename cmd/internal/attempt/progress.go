@@ -67,8 +67,11 @@ func (c *console) change(change func(*Mark)) {
 	c.progress.Guests[c.guest] = m
 }
 
+// isSaved reports whether what has been read last comes from the checkpoint, and not from the present incarnation.
+func (c *console) isSaved() bool { return c.at.Epoch != c.epoch }
+
 // isCopied reports whether an earlier attempt or incarnation has copied what has been read last.
-func (c *console) isCopied() bool { return c.at.Epoch != c.epoch && !c.mark().before(c.at) }
+func (c *console) isCopied() bool { return c.isSaved() && !c.mark().before(c.at) }
 
 // recall sets the progress with which an attempt begins.
 func (w *watcher) recall(restarted bool, firstEpoch uint64) {

@@ -1,8 +1,6 @@
 package batch
 
 import (
-	"errors"
-	"io/fs"
 	"os"
 
 	"fermata/cmd/internal/attempt"
@@ -40,10 +38,10 @@ func (r *runner) noteProgress(p attempt.Progress) error {
 func (r *runner) recallProgress() attempt.Earlier {
 	p, err := jobstate.Load[progress](r.notes, progressNote)
 	earlier := attempt.Earlier{Progress: &p.Progress, Gap: r.gaps.earlier != ""}
-	switch absent := errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission); {
+	switch {
 	case err == nil:
 		earlier.Unnoted = r.streams[0].After(p.Copied, maxUnnoted)
-	case !absent:
+	case !isUnwritten(err):
 		r.env.Notice("the job repeats the lines of the consoles that its checkpoint has: %v", err)
 	case r.requeued && !r.keepsNotes():
 		earlier.Gap = true

@@ -1,9 +1,6 @@
 package batch
 
 import (
-	"errors"
-	"io/fs"
-
 	"fermata/cmd/internal/jobstate"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -61,7 +58,7 @@ func (r *runner) readGap() string {
 		return ""
 	}
 	gap, err := jobstate.Load[string](r.notes, gapNote)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) { // then none could be written either
+	if isUnwritten(err) {
 		return ""
 	} else if err != nil {
 		gap = "output may have been lost: " + err.Error()

@@ -1,7 +1,9 @@
 package batch
 
 import (
+	"errors"
 	"io"
+	"io/fs"
 	"sync/atomic"
 
 	"fermata/cmd/internal/allocation"
@@ -26,6 +28,12 @@ const (
 	stderrNote  = "stderr"
 	consoleNote = "console"
 )
+
+// isUnwritten reports whether an error in reading a note means that there is none. A job that may not read its notes
+// could not write any either.
+func isUnwritten(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission)
+}
 
 // inherits reports whether the notes may describe the guests that this attempt will get.
 func (r *runner) inherits() bool {

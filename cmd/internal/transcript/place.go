@@ -121,9 +121,10 @@ type place struct {
 }
 
 func (t *Transcript) mark() {
-	piped := t.place.Piped
-	t.marked, t.place = true, place{Job: t.Job, From: min(t.place.From, t.shown), Shown: t.shown, Tee: t.place.Tee}
-	t.place.Piped = piped || t.To.isPipe()
+	t.marked, t.place = true, place{
+		Job: t.Job, From: min(t.place.From, t.shown), Shown: t.shown, Tee: t.place.Tee,
+		Piped: t.place.Piped || t.To.isPipe(),
+	}
 	if t.To.isFile() {
 		if end, err := t.To.file.Seek(0, io.SeekCurrent); err == nil {
 			t.place.Path, t.place.Inode, t.place.End, t.place.Digest = t.To.path(), t.To.inode(), end, t.To.digest(end)
