@@ -23,7 +23,7 @@ const (
 type Consoles struct {
 	Silent     bool // an incarnation does not begin with the line "guest GUEST on NODE"
 	Older      bool // it neither saves nor sends an api.SavedConsole
-	SavedBytes int  // if set, a checkpoint has only so much of the incarnation that it saves
+	SavedBytes int  // if set, a checkpoint has only so much of the end of a console
 }
 
 // console is that of one incarnation. The agent's mu guards it.
@@ -60,12 +60,21 @@ func (a *Agent) saveConsole(g *guest) []byte {
 	}
 	own := &api.ConsoleChunk{SavedIn: g.console.epoch, Data: g.console.printed}
 	pieces := append(slices.Clone(g.console.saved.Pieces), own)
-	if kept := a.treats().SavedBytes; kept > 0 && kept < len(own.Data) {
-		dropped := len(own.Data) - kept
-		own.Offset, own.Data, pieces = uint64(dropped), own.Data[dropped:], []*api.ConsoleChunk{own}
+	if kept := a.treats().SavedBytes; kept > 0 {
+		pieces = lastBytes(pieces, kept)
 	}
 	saved, _ := proto.Marshal(&api.SavedConsole{Pieces: pieces}) // it has no strings
 	return saved
+}
+
+func lastBytes(pieces []*api.ConsoleChunk, room int) []*api.ConsoleChunk {
+	for i, p := range slices.Backward(pieces) {
+		if room -= len(p.Data); room < 0 {
+			pieces[i] = &api.ConsoleChunk{SavedIn: p.SavedIn, Offset: p.Offset + uint64(-room), Data: p.Data[-room:]}
+			return pieces[i:]
+		}
+	}
+	return pieces
 }
 
 // ReadConsole implements api.NodeServer. It sends each line in a chunk of its own.

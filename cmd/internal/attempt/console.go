@@ -43,6 +43,7 @@ type reading struct {
 	resumed  bool     // what the checkpoint has of it has been read
 	offset   uint64   // in this incarnation
 	line     []byte   // incomplete
+	headless bool     // the checkpoint lacks the beginning of that line, and perhaps whole lines that were not copied
 	exits    exitFinder
 	drained  bool // its node has sent all its output
 	complete bool // likewise, and it has ended by itself, so its last line has been dealt with
@@ -104,8 +105,7 @@ func (c *console) noteEnd(g *api.GuestStatus, found bool) {
 		if !found && c.Work == nil {
 			c.settleOff()
 		}
-		finder := c.exits // a guest that has failed completes any other line after its restart
-		if _, isStatus := finder.scan(string(c.line)); isStatus || isOff(g) {
+		if c.endsWithStatus() || isOff(g) { // a guest that has failed completes any other line after its restart
 			c.flush()
 		}
 		c.change(func(m *Mark) { m.Whole = isOff(g) })
@@ -131,8 +131,8 @@ func (c *console) turnTo(ctx context.Context, epoch uint64) {
 	c.halt()
 	c.epoch, c.off, c.reading = epoch, false, reading{}
 	c.change(func(m *Mark) {
-		if m.Epoch >= epoch { // it is unknown, or that of an earlier cluster with this name
-			m.Position, m.Left = Position{Epoch: epoch}, Rest{}
+		if m.latest() >= epoch { // it is unknown, or that of an earlier cluster with this name
+			*m = Mark{From: epoch, Whole: m.Whole}
 		}
 	})
 }
@@ -240,6 +240,16 @@ func (c *console) flush() {
 	}
 }
 
+// endsWithStatus reports whether flush would find a status.
+func (c *console) endsWithStatus() bool {
+	finder := c.exits
+	if _, found := finder.scan(string(c.line)); found {
+		return true
+	}
+	_, found := finder.scan("") // a message may have interrupted it
+	return found
+}
+
 // hasBegunStatus reports whether the guest may be in the middle of the line with its status.
 func (c *console) hasBegunStatus() bool {
 	return !c.hasTold && exitBegun.MatchString(c.exits.begun+string(c.line))
@@ -257,11 +267,11 @@ func (c *console) endLine() {
 	line := string(bytes.TrimRight(c.line, "\r\n"))
 	c.line = c.line[:0]
 	status, found := c.exits.scan(line)
-	if !c.isCopied() {
+	if c.settleHead(); !c.isCopied() {
 		if !found || line != fmt.Sprint(exitWord, status) {
 			c.write(line)
 		}
-		c.change(func(m *Mark) { m.Position = c.at })
+		c.change(func(m *Mark) { m.moveTo(c.at) })
 	}
 	if found {
 		c.hasTold = true

@@ -161,8 +161,13 @@ func (j *job) want(want attempt.Result) {
 // rollBack restarts the job's guests, with g1 on a node.
 func (j *job) rollBack(node string) {
 	j.site.t.Helper()
+	j.restart(&api.RestartRequest{On: map[string]string{"g1": node}})
+}
+
+func (j *job) restart(req *api.RestartRequest) {
+	j.site.t.Helper()
+	req.Cluster, req.Rollback = cluster, true
 	must(j.site.t, j.call(func(ctx context.Context, c api.OperatorClient) error {
-		req := &api.RestartRequest{Cluster: cluster, Rollback: true, On: map[string]string{"g1": node}}
 		_, err := remote.Request(c.Restart, req).Await(ctx, nil)
 		return err
 	}))

@@ -1,9 +1,9 @@
 package attempt
 
 import (
-	"cmp"
 	"context"
 	"maps"
+	"reflect"
 	"slices"
 	"sync"
 
@@ -11,36 +11,10 @@ import (
 	"fermata/protocol/wait"
 )
 
-// Position is a place in the console of a guest.
-type Position struct {
-	Epoch  uint64 `json:"epoch"` // in which the incarnation began
-	Offset uint64 `json:"offset_bytes"`
-}
-
-func (p Position) before(q Position) bool {
-	return cmp.Or(cmp.Compare(p.Epoch, q.Epoch), cmp.Compare(p.Offset, q.Offset)) < 0
-}
-
-// Mark says how far the console of a guest has been copied.
-type Mark struct {
-	Position      // of the end of the last line
-	Whole    bool `json:"whole,omitempty"` // there was no more, and the guest has not been seen to run since
-	Left     Rest `json:"left,omitzero"`
-}
-
-// Rest is what is known to remain of the console of an incarnation. It matters only if an agent before 0.4.0 saves or
-// restores the guest, so that the checkpoint does not deliver it.
-type Rest struct {
-	Epoch     uint64 `json:"epoch"`
-	Begun     string `json:"begun,omitempty"`      // the last line, which has no end yet
-	CutStatus bool   `json:"cut_status,omitempty"` // that may be the line with the status
-	Unread    bool   `json:"unread,omitempty"`     // there may be more
-}
-
 // Progress says how far the consoles of a job have been copied. The zero value is that of guests that have booted.
 type Progress struct {
 	Guests map[string]Mark `json:"guests,omitempty"`
-	From   uint64          `json:"from_epoch,omitempty"` // the output of other guests counts as copied before this epoch
+	From   uint64          `json:"from_epoch,omitempty"` // Mark.From of the other guests
 }
 
 // Earlier is what earlier attempts have noted.
@@ -61,7 +35,7 @@ func (c *console) change(change func(*Mark)) {
 	defer c.mu.Unlock()
 	m, known := c.progress.Guests[c.guest]
 	if !known {
-		m.Epoch, m.Whole = c.progress.From, c.progress.From != 0
+		m.From, m.Whole = c.progress.From, c.progress.From != 0
 	}
 	change(&m)
 	c.progress.Guests[c.guest] = m
@@ -71,7 +45,7 @@ func (c *console) change(change func(*Mark)) {
 func (c *console) isSaved() bool { return c.at.Epoch != c.epoch }
 
 // isCopied reports whether an earlier attempt or incarnation has copied what has been read last.
-func (c *console) isCopied() bool { return c.isSaved() && !c.mark().before(c.at) }
+func (c *console) isCopied() bool { return c.isSaved() && c.at.Offset <= c.mark().copied(c.at.Epoch) }
 
 // recall sets the progress with which an attempt begins.
 func (w *watcher) recall(restarted bool, firstEpoch uint64) {
@@ -103,7 +77,7 @@ func (w *watcher) keepNoting(ctx context.Context) (stop func() error) {
 		w.mu.Lock()
 		now := Progress{Guests: maps.Clone(w.progress.Guests), From: w.progress.From}
 		w.mu.Unlock()
-		if noted != nil && maps.Equal(noted, now.Guests) {
+		if noted != nil && reflect.DeepEqual(noted, now.Guests) {
 			return false, nil
 		}
 		err := w.Note(now)

@@ -71,8 +71,8 @@ func (a *attempt) glanceAt(ctx context.Context, w *watcher) {
 		for _, c := range all {
 			reading.Go(func() {
 				for within := limited; ; within = ctx {
-					from := c.mark()
-					if err := c.readOn(within, conn, a.latest); err == nil || c.hasTold || c.mark() == from {
+					from := c.mark().Position
+					if err := c.readOn(within, conn, a.latest); err == nil || c.hasTold || c.mark().Position == from {
 						return
 					}
 				}
@@ -107,11 +107,11 @@ func (a *attempt) readOut(ctx context.Context, w *watcher) (unread error) {
 			if !a.lacks(c) {
 				continue
 			}
-			from := c.mark()
+			from := c.mark().Position
 			if err := a.call(ctx, func(conn Conn) error { return c.readOn(ctx, conn, a.latest) }); err != nil {
 				unread = fault.New(fault.Aborted, "the last output of guest %s cannot be read: %v", c.guest, err)
 			}
-			if c.mark() != from {
+			if c.mark().Position != from {
 				since = time.Now()
 			}
 		}

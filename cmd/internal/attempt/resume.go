@@ -17,32 +17,41 @@ func (c *console) resume(ctx context.Context, conn Conn) error {
 	err := remote.ReadSavedConsole(ctx, conn, c.cluster, c.guest, c.epoch, func(chunk *api.ConsoleChunk) error {
 		from, mark := Position{chunk.GetSavedIn(), chunk.GetOffset()}, c.mark()
 		c.settle(from.Epoch <= mark.Left.Epoch)
-		if from.Offset > 0 && from != c.at && from != mark.Position {
+		copied := mark.copied(from.Epoch)
+		if from.Offset > 0 && from != c.at && from.Offset != copied {
 			c.line = append(c.line, "…"...) // so the end of a longer line does not pass for a status
-			if mark.before(from) {
-				c.missEarlier(fault.New(fault.NoSpace, "the console of guest %s lacks output: the job had fallen so far "+
-					"behind that the checkpoint does not have all that it missed", c.guest))
-			}
+			c.at, c.headless = from, copied < from.Offset
 		}
-		if chunk.GetIncomplete() && from.Epoch >= mark.Epoch {
+		if chunk.GetIncomplete() && from.Epoch >= mark.From {
 			c.missEarlier(remote.Gap{Incomplete: true}.Err(c.guest))
 		}
-		return c.takeAround(mark.Position, from, chunk.GetData())
+		return c.takeAround(copied, from, chunk.GetData())
 	})
 	if c.resumed = err == nil; c.resumed {
+		c.settleHead()
 		c.settle(false)
 	}
 	return err
 }
 
+// settleHead reports the gap before a headless line, unless that line has been copied. The mark of the incarnation in
+// which it begins does not show that, because a later one may have ended it.
+func (c *console) settleHead() {
+	if c.headless && !c.isCopied() {
+		c.missEarlier(fault.New(fault.NoSpace, "the console of guest %s lacks output: the job had fallen so far "+
+			"behind that the checkpoint does not have all that it missed", c.guest))
+	}
+	c.headless = false
+}
+
 // takeAround is take, but ends a line at the mark. A long one, such as a progress bar, may have been broken there.
-func (c *console) takeAround(mark, from Position, data []byte) error {
-	if from.Epoch == mark.Epoch && from.Offset < mark.Offset && mark.Offset-from.Offset <= uint64(len(data)) {
-		copied := mark.Offset - from.Offset
+func (c *console) takeAround(mark uint64, from Position, data []byte) error {
+	if from.Offset < mark && mark-from.Offset <= uint64(len(data)) {
+		copied := mark - from.Offset
 		if err := c.take(from, data[:copied]); err != nil {
 			return err
 		}
-		if from, data = mark, data[copied:]; len(c.line) > 0 {
+		if from.Offset, data = mark, data[copied:]; len(c.line) > 0 {
 			c.endLine()
 		}
 	}
@@ -62,7 +71,7 @@ func (c *console) leave(unread bool) {
 		if c.resumed {
 			m.Left = Rest{Begun: string(c.line), CutStatus: c.hasBegunStatus()}
 		}
-		m.Left.Epoch, m.Left.Unread = cmp.Or(m.Left.Epoch, c.epoch, m.Epoch), m.Left.Unread || unread
+		m.Left.Epoch, m.Left.Unread = cmp.Or(m.Left.Epoch, c.epoch, m.latest()), m.Left.Unread || unread
 		m.Whole = m.Whole || c.drained && !unread
 	})
 }
