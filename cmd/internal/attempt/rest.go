@@ -32,7 +32,9 @@ func (a *attempt) readRest(ctx context.Context, w *watcher, result Result) (Resu
 	case a.fate != stopped:
 		unread := a.readOut(ctx, w)
 		for _, c := range w.inOrder() {
-			c.flush() // the guest may still be printing its status
+			if c.endsWithStatus() { // the guest may still be printing it; a next job completes any other line
+				c.flush()
+			}
 		}
 		if status, _ = w.toldStatus(); status == 0 && unread != nil {
 			return Result{}, unread
