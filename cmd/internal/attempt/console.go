@@ -126,6 +126,7 @@ func (c *console) turnTo(ctx context.Context, epoch uint64) {
 		if c.halt(); ctx.Err() != nil {
 			return
 		}
+		c.drained = c.drained && c.off // else it may have printed more before the checkpoint to which it goes
 		c.leave(cut)
 	}
 	c.halt()

@@ -2,8 +2,13 @@ package attempt_test
 
 import (
 	"context"
+	"math"
+	"sync/atomic"
 	"testing"
 
+	"google.golang.org/grpc"
+
+	"fermata/cmd/internal/attempt"
 	"fermata/cmd/internal/remote"
 	"fermata/coordinator/coordinatortest"
 	"fermata/protocol/api"
@@ -82,4 +87,45 @@ func TestRun_LacksNothingIfACheckpointBeginsInALineThatALaterIncarnationHasEnded
 	d.setConsoles(coordinatortest.Consoles{SavedBytes: len("= -75\n2\n")})
 	j.preempt()
 	d.finish(d.next(j, alone), "3\n", "1\nenergy = -75\n2\n3\n")
+}
+
+// offLater is offConn for the incarnations after an epoch, once that is set.
+type offLater struct {
+	attempt.Conn
+	after *atomic.Uint64
+}
+
+func (c offLater) Console(
+	ctx context.Context, req *api.ConsoleRequest, options ...grpc.CallOption,
+) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
+	if req.GetEpoch() > c.after.Load() {
+		return offConn{c.Conn, true}.Console(ctx, req, options...)
+	}
+	return c.Conn.Console(ctx, req, options...)
+}
+
+func TestRun_FailsIfACheckpointThatItHadLeftBehindLacksTheEndOfAGuest(t *testing.T) {
+	t.Parallel()
+	d, after, seen := newDirectory(t), new(atomic.Uint64), new(atomic.Uint64)
+	after.Store(math.MaxUint64)
+	d.deaf.Store(true)
+	j := d.submit(through(func(conn attempt.Conn) attempt.Conn {
+		return intercepted{Conn: offLater{conn, after}, cluster: func(c *api.Cluster) {
+			if seen.Store(c.Guests[1].Epoch); c.Guests[1].Epoch > after.Load() {
+				powerOff(c.Guests[1])
+			}
+		}}
+	})).running()
+	earlier := j.saved()
+	d.print("g2", "done\n")
+	later := j.saved()
+	j.rollTo(earlier)
+	d.deaf.Store(false)
+	d.print("g2", "again\n")
+	d.await("the job copies that", func() bool { return d.shown() == "g2: again\n" })
+	after.Store(seen.Load())
+	j.rollTo(later)
+	d.print("g1", "fermata-exit 0\n")
+	_, err := j.wait()
+	wantClass(t, err, fault.NoSpace, "guest g2 had powered off")
 }

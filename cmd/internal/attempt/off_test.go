@@ -22,10 +22,12 @@ type offConn struct {
 
 func secondOff(older bool) func(*attempt.Config) {
 	return through(func(conn attempt.Conn) attempt.Conn {
-		return intercepted{Conn: offConn{conn, older}, cluster: func(c *api.Cluster) {
-			c.Guests[1].State, c.Guests[1].Ending = api.GuestState_GUEST_STATE_DEAD, api.GuestEnding_GUEST_ENDING_POWERED_OFF
-		}}
+		return intercepted{Conn: offConn{conn, older}, cluster: func(c *api.Cluster) { powerOff(c.Guests[1]) }}
 	})
+}
+
+func powerOff(g *api.GuestStatus) {
+	g.State, g.Ending = api.GuestState_GUEST_STATE_DEAD, api.GuestEnding_GUEST_ENDING_POWERED_OFF
 }
 
 func (c offConn) Console(
