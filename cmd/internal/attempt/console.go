@@ -8,6 +8,7 @@ import (
 	"io"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -32,9 +33,10 @@ type console struct {
 	done chan struct{}      // closed when it has ended; nil before the first
 	flow flow
 
-	epoch   uint64 // in which the incarnation began whose console is being copied
-	off     bool   // by the latest look, it has powered off
-	reading        // belongs to that goroutine while it runs
+	epoch   uint64      // in which the incarnation began whose console is being copied
+	off     bool        // by the latest look, it has powered off
+	ran     atomic.Bool // a look has shown it running, so its node had its console
+	reading             // belongs to that goroutine while it runs
 }
 
 // reading says how far the console of one incarnation has been read.
@@ -75,6 +77,9 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 	if c.off = isOff(g); !c.off {
 		c.change(func(m *Mark) { m.Whole = false })
 	}
+	if g.GetState() == api.GuestState_GUEST_STATE_RUNNING {
+		c.ran.Store(true)
+	}
 	if c.isCopying() {
 		return true
 	}
@@ -98,10 +103,9 @@ func (c *console) keepCopying(ctx context.Context, conn Conn, g *api.GuestStatus
 	return true
 }
 
-// noteEnd completes the console if its guest had ended by itself before the latest read. A guest that was off when the
-// attempt began has none.
+// noteEnd completes the console if its guest had ended by itself before the latest read.
 func (c *console) noteEnd(g *api.GuestStatus, found bool) {
-	if g.GetState() == api.GuestState_GUEST_STATE_DEAD && (found || isOff(g)) {
+	if g.GetState() == api.GuestState_GUEST_STATE_DEAD && (found || isOff(g) && (c.drained || !c.hasRun())) {
 		if !found && c.Work == nil {
 			c.settleOff()
 		}
@@ -112,6 +116,9 @@ func (c *console) noteEnd(g *api.GuestStatus, found bool) {
 		c.drained, c.complete = true, true
 	}
 }
+
+// hasRun reports whether the incarnation is known to have a console. A guest that was restored as off has none.
+func (c *console) hasRun() bool { return c.ran.Load() || c.offset > 0 }
 
 // turnTo goes over to a later incarnation of the guest, unless ctx ends first. It waits for a stream that still
 // delivers, because the checkpoint has only the end of the console, and not the last words of a failing guest.
@@ -131,6 +138,7 @@ func (c *console) turnTo(ctx context.Context, epoch uint64) {
 	}
 	c.halt()
 	c.epoch, c.off, c.reading = epoch, false, reading{}
+	c.ran.Store(false)
 	c.change(func(m *Mark) {
 		if m.latest() >= epoch { // it is unknown, or that of an earlier cluster with this name
 			*m = Mark{From: epoch, Whole: m.Whole}

@@ -2,8 +2,12 @@ package attempt_test
 
 import (
 	"context"
+	"math"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -123,4 +127,41 @@ func TestRun_NeedsNoEndOfAGuestThatHasPoweredOffIfItHasNoNotes(t *testing.T) {
 	j := d.submit().running()
 	must(t, j.checkpoint())
 	d.finish(d.next(j, secondOff(true)), "", "")
+}
+
+func TestRun_DoesNotSucceedIfANodeHasDroppedTheEndOfAGuestThatHasPoweredOff(t *testing.T) {
+	t.Parallel()
+	for name, lost := range map[string]bool{"with the job": true, "alone": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d, dropped, seen := newDirectory(t), new(atomic.Uint64), new(atomic.Int32)
+			dropped.Store(math.MaxUint64)
+			j := d.submit(func(c *attempt.Config) { c.Patience = time.Second }, through(func(conn attempt.Conn) attempt.Conn {
+				return intercepted{Conn: offLater{conn, dropped}, cluster: func(c *api.Cluster) {
+					if !slices.ContainsFunc(c.Guests, func(g *api.GuestStatus) bool { return g.Ending == 0 }) {
+						seen.Add(1)
+					}
+				}}
+			})).running()
+			d.print("g2", "1\n")
+			d.await("the job copies that", func() bool { return d.shown() == "g2: 1\n" })
+			d.deaf.Store(true)
+			d.print("g2", "fermata-exit 3\n")
+			for i, guest := range guests {
+				d.nodes[i].EndAs(cluster, guest, "powered off", api.GuestEnding_GUEST_ENDING_POWERED_OFF)
+			}
+			d.await("the job sees that", func() bool { return seen.Load() > 1 })
+			if d.blind.Store(lost); lost {
+				d.await("the job's look hangs", d.hangs.Load)
+			}
+			dropped.Store(0)
+			if d.deaf.Store(false); lost {
+				j.warnings <- attempt.Lost
+				j.want(interrupted)
+				return
+			}
+			_, err := j.wait()
+			wantClass(t, err, fault.Aborted, "guest g2 cannot be read")
+		})
+	}
 }

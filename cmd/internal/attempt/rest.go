@@ -91,7 +91,7 @@ func (c *console) readOn(ctx context.Context, conn Conn, latest uint64) (err err
 	if c.drained, err = c.copyRest(ctx, conn); c.drained || err != nil {
 		return err
 	}
-	if !c.off {
+	if !c.off || c.hasRun() {
 		return fault.New(fault.NotFound, "its node does not have it")
 	}
 	c.settleOff()
