@@ -267,8 +267,14 @@ func (c *console) hasBegunStatus() bool {
 // writeBegunLine is for a line that nobody may complete.
 func (c *console) writeBegunLine() {
 	if len(c.line) > 0 && !c.isCopied() {
-		c.write(strings.TrimRight(string(c.line), "\r"))
+		c.writeBegun(string(c.line))
 	}
+}
+
+func (c *console) writeBegun(line string) {
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	c.write(strings.TrimRight(line, "\r"))
 }
 
 // endLine copies a line, unless the output has it already, or it is nothing but the guest's status.
@@ -277,10 +283,12 @@ func (c *console) endLine() {
 	c.line = c.line[:0]
 	status, found := c.exits.scan(line)
 	if c.settleHead(); !c.isCopied() {
+		c.writing.Lock() // no note may count the line in the output, but not in the mark
 		if !found || line != fmt.Sprint(exitWord, status) {
 			c.write(line)
 		}
 		c.change(func(m *Mark) { m.moveTo(c.at) })
+		c.writing.Unlock()
 	}
 	if found {
 		c.hasTold = true
@@ -288,6 +296,7 @@ func (c *console) endLine() {
 	}
 }
 
+// write needs the lock writing.
 func (c *console) write(line string) {
 	if !c.RawConsole { // the job may be interactive, and its output file is read on a terminal
 		line = string(new(text.Filter).Append(nil, []byte(line)))
@@ -298,7 +307,5 @@ func (c *console) write(line string) {
 		return
 	}
 	c.shown = nil
-	c.writing.Lock()
-	defer c.writing.Unlock()
 	_, _ = io.WriteString(c.Console, line) // the caller learns of a full disk from its writer
 }

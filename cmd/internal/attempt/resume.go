@@ -3,7 +3,6 @@ package attempt
 import (
 	"cmp"
 	"context"
-	"strings"
 
 	"fermata/cmd/internal/remote"
 	"fermata/protocol/api"
@@ -86,7 +85,7 @@ func (c *console) settle(inCheckpoint bool) {
 	case left.CutStatus:
 		c.missEarlier(fault.New(fault.NoSpace, "a checkpoint has cut the line with the status of guest %s in two", c.guest))
 	case left.Begun != "":
-		c.write(strings.TrimRight(left.Begun, "\r"))
+		c.writeBegun(left.Begun)
 	}
 	c.change(func(m *Mark) { m.Left = Rest{} })
 }

@@ -214,3 +214,17 @@ func TestRun_FailsIfAnOlderAgentDropsTheRest(t *testing.T) {
 		})
 	}
 }
+
+func TestRun_RepeatsNothingThatASlowOutputHasGotSinceTheNote(t *testing.T) {
+	t.Parallel()
+	d := newDirectory(t)
+	j := d.behind(counted(20))
+	d.await("the job notes a line", func() bool {
+		noted := d.recall().Progress
+		return noted != nil && noted.Guests["g1"].Offset > 0
+	})
+	d.readOnly.Store(true)
+	d.await("the job copies the rest", func() bool { return d.shown() == counted(20) })
+	must(t, j.checkpoint())
+	d.finish(d.next(j, alone), "", counted(20))
+}
