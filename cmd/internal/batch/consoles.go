@@ -65,14 +65,17 @@ func (r *runner) keepsNotes() bool {
 // keep only the output of a command.
 func (r *runner) hasDroppedLines() bool { return r.script.Command == nil && !r.streams[0].HasCopy() }
 
-// keepOnlyCopy is forgetState for a job that is over, but whose output has failed.
-func (r *runner) keepOnlyCopy() {
-	if r.forgetState(true); !r.hasDroppedLines() {
+// keepCopy is for a job that has finished, but whose output has failed. If it is over, its checkpoints are gone.
+func (r *runner) keepCopy(over bool) {
+	if over {
+		r.forgetState(true)
+	}
+	if r.script.Command == nil && r.streams[0].HasCopy() {
 		_ = jobstate.Save(r.notes, unshownNote, r.id) // the job's error names the copy
 	}
 }
 
-// spareCopy keeps the next job from removing that copy.
+// spareCopy keeps guests that have booted from replacing that copy.
 func (r *runner) spareCopy() error {
 	_, noted := os.Stat(r.notes.Path(unshownNote))
 	if _, kept := os.Stat(r.notes.Path(consoleNote)); noted != nil || kept != nil || r.request.Fresh {

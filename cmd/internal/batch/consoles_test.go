@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"reflect"
+	"strings"
 	"testing"
 
 	"fermata/cmd/internal/attempt"
@@ -46,26 +47,47 @@ func TestProgress_ReachesTheNextAttemptUnlessItIsUnreadable(t *testing.T) {
 	}
 }
 
-func TestConclude_KeepsOnlyTheCopyIfTheOutputOfAFinishedJobHasFailed(t *testing.T) {
-	t.Chdir(t.TempDir())
+// attemptOnAFullDisk returns one whose guests have booted, and have printed a line that only the copy has.
+func attemptOnAFullDisk(t *testing.T) *runner {
+	t.Helper()
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	must(t, err)
-	defer full.Close()
+	t.Cleanup(func() { _ = full.Close() })
 	r := attemptOf(t, "7", 0, full)
 	must(t, r.began(false))
 	_, err = consoles{r}.Write([]byte("line\n"))
 	must(t, err)
-	if err := r.conclude(t.Context(), attempt.Result{}, nil); fault.ClassOf(err) != fault.NoSpace {
-		t.Errorf("the job has ended with %v", err)
+	return r
+}
+
+func wantClass(t *testing.T, err error, want fault.Class) {
+	t.Helper()
+	if fault.ClassOf(err) != want {
+		t.Errorf("got %v, want an error of class %v", err, want)
 	}
+}
+
+func TestConclude_KeepsOnlyTheCopyIfTheOutputOfAFinishedJobHasFailed(t *testing.T) {
+	t.Chdir(t.TempDir())
+	r := attemptOnAFullDisk(t)
+	wantClass(t, r.conclude(t.Context(), attempt.Result{}, nil), fault.NoSpace)
 	if _, err := os.Stat(r.notes.Path(ownerNote)); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the job has left notes of work that is over: %v", err)
 	}
-	if err := attemptOf(t, "7", 0, io.Discard).began(false); fault.ClassOf(err) != fault.Exists {
-		t.Errorf("the next job has begun with %v", err)
-	}
+	wantClass(t, attemptOf(t, "7", 0, io.Discard).began(false), fault.Exists)
 	must(t, os.Remove(r.notes.Path(consoleNote)))
 	must(t, attemptOf(t, "7", 0, io.Discard).began(false))
+}
+
+func TestConclude_KeepsTheCopyOfAFailedJobFromTheNextBoot(t *testing.T) {
+	t.Chdir(t.TempDir())
+	wantClass(t, attemptOnAFullDisk(t).conclude(t.Context(), attempt.Result{Status: 3}, nil), fault.NoSpace)
+	wantClass(t, attemptOf(t, "7", 0, io.Discard).began(false), fault.Exists)
+	var rest strings.Builder
+	r := attemptOf(t, "7", 0, &rest)
+	if must(t, errors.Join(r.began(true), r.closeStreams())); rest.String() != "line\n" {
+		t.Errorf("a job that continues has shown %q", rest.String())
+	}
 }
 
 func TestConclude_PausesOnlyIfTheOutputOrItsCopyHasTheLines(t *testing.T) {

@@ -248,8 +248,8 @@ func (r *runner) conclude(ctx context.Context, result attempt.Result, err error)
 	finished := result.Outcome == attempt.Finished
 	lost := r.closeStreams()
 	if lost != nil && err == nil && (finished || r.hasDroppedLines()) { // otherwise the next attempt shows the rest
-		if err = lost; r.isOver(result) { // its checkpoints are gone
-			defer r.keepOnlyCopy()
+		if err = lost; finished {
+			defer r.keepCopy(r.isOver(result))
 		}
 	}
 	status := result.Status
