@@ -18,12 +18,12 @@ import (
 )
 
 // containersScript runs in the directory of the site.
-const containersScript = `guests=$1 lab=$2
-mkdir -p -m 1777 containers
+const containersScript = `guests=$1 lab=$2 cache=$3
+chmod 1777 "$cache"
 cp -rH "$guests/modules" guest
 chmod -R a+rX guest bin
 for etc in head "$lab"/nodes/*; do
-	printf 'cache: %s\nkernel: %s\n' "$PWD/containers" "$PWD/guest/vmlinuz" >"$etc/containers.yaml"
+	printf 'cache: %s\nkernel: %s\n' "$cache" "$PWD/guest/vmlinuz" >"$etc/containers.yaml"
 	chmod a+rX "$etc" "$etc/containers.yaml"
 done`
 
@@ -36,10 +36,13 @@ func (s *Site) OfferContainers(ctx context.Context, guestDir string) (cache stri
 	if guestDir, err = filepath.Abs(guestDir); err == nil {
 		_, err = containers.Provide(ctx, s.path("bin/fermata"), guestDir)
 	}
-	if err == nil {
-		_, err = deb.Output(ctx, s.dir, "sh", "-ec", containersScript, "sh", guestDir, s.Lab.Dir)
+	if err == nil && s.cache == "" {
+		s.cache, err = os.MkdirTemp(onDisk, "fermata-site-cache-")
 	}
-	return s.path("containers"), err
+	if err == nil {
+		_, err = deb.Output(ctx, s.dir, "sh", "-ec", containersScript, "sh", guestDir, s.Lab.Dir, s.cache)
+	}
+	return s.cache, err
 }
 
 var allowedPaths = regexp.MustCompile(`(?m)^allowed_paths:\n(?: +- .*\n)+`)

@@ -40,6 +40,9 @@ var Programs = []string{"slurmctld", "slurmd", "sbatch", "munged", "nsenter", "u
 
 const budget = 2 * time.Minute // of each wait
 
+// onDisk is the place for the large files that jobs write. In memory, they would count against a job's --mem.
+const onDisk = "/var/tmp"
+
 // Config says what a site runs.
 type Config struct {
 	Fermata  string // path of the binary; empty: build one
@@ -61,6 +64,7 @@ type Site struct {
 
 	cfg      Config
 	dir      string
+	cache    string   // of containers; see OfferContainers
 	cgroups  []string // the site's group in each hierarchy that Slurm uses
 	machines map[string]*machine
 }
@@ -90,7 +94,7 @@ func Expedites() bool { return Version() >= "25.11" }
 func Start(ctx context.Context, cfg Config) (_ *Site, err error) {
 	parent := "/dev/shm" // users must be able to reach it
 	if cfg.Rootless {
-		parent = "/var/tmp" // in memory, a job's checkpoints would count against its --mem
+		parent = onDisk // for the jobs' checkpoints
 	}
 	if cfg.Fermata != "" {
 		if cfg.Fermata, err = filepath.Abs(cfg.Fermata); err != nil {
@@ -324,5 +328,5 @@ func (s *Site) End() error {
 	if s.Repository != nil {
 		errs = append(errs, s.Repository.End())
 	}
-	return errors.Join(append(errs, s.removeCgroups(), os.RemoveAll(s.dir))...)
+	return errors.Join(append(errs, s.removeCgroups(), os.RemoveAll(s.dir), os.RemoveAll(s.cache))...)
 }
