@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
-	"runtime/debug"
 	"sync"
 	"time"
 
@@ -26,8 +25,7 @@ func (r *runner) runPrivately(ctx context.Context) error {
 			return err
 		}
 	}
-	debug.FreeOSMemory() // the guests need what the conversion of their images has taken
-	softlimit.Lift()     // for etcd; the command has its limits by now
+	softlimit.Lift() // for etcd; the command has its limits by now
 	shares := private.ForGuests(r.own.granted()).Each()
 	if r.local { // --memory may ask for more than the default
 		shares[0].MemoryBytes = private.Room(r.env.Getenv)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -215,6 +216,7 @@ func (r *runner) run(ctx context.Context) (err error) {
 	}
 	if err == nil && (refusal == nil || !r.bringsOwn()) { // or else it has no cache
 		err = r.own.explainFull(r.prepare(ctx))
+		debug.FreeOSMemory() // the guests need what the conversion of their images has taken
 	}
 	if err != nil {
 		r.leaveStep(step{Paused: ctx.Err() != nil})
