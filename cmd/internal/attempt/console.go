@@ -244,9 +244,16 @@ func (c *console) flush() {
 		c.endLine()
 	}
 	if status, found := c.exits.scan(""); found {
-		c.hasTold = true
-		c.tell(status)
+		c.noteStatus(status)
 	}
+}
+
+func (c *console) noteStatus(status int) {
+	if status != 0 && !c.hasTold { // the output omits that line, and the number may be one of Fermata's own
+		c.Notice("guest %s has printed %s%d", c.guest, exitWord, status)
+	}
+	c.hasTold = true
+	c.tell(status)
 }
 
 // endsWithStatus reports whether flush would find a status.
@@ -289,10 +296,13 @@ func (c *console) endLine() {
 		}
 		c.change(func(m *Mark) { m.moveTo(c.at) })
 		c.writing.Unlock()
+		if word := misplacedStatus(line); !found && word != "" && c.Work == nil {
+			c.Notice("guest %s has printed %s after other text, so it does not count; it needs a line of its own",
+				c.guest, word)
+		}
 	}
 	if found {
-		c.hasTold = true
-		c.tell(status)
+		c.noteStatus(status)
 	}
 }
 

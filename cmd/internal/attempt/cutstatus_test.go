@@ -144,3 +144,21 @@ func TestRun_LeavesLinesOpenIfItFailsAfterStatusZero(t *testing.T) {
 	d.print("g1", "fermata-exit 0\n")
 	j.want(attempt.Result{Status: 3})
 }
+
+func TestRun_SaysWhoseStatusCountsAndWhoseDoesNot(t *testing.T) {
+	t.Parallel()
+	d := newDirectory(t)
+	j := d.submit().running()
+	d.show("+ echo fermata-exit 5\n")
+	d.show("100%fermata-exit 6\n")
+	d.print("g2", "fermata-exit 7\n")
+	j.want(attempt.Result{Status: 7})
+	for notice, want := range map[string]bool{
+		"fermata-exit 5": false, "guest g1 has printed fermata-exit 6 after other text": true,
+		"guest g2 has printed fermata-exit 7": true,
+	} {
+		if j.mentions(notice) != want {
+			t.Errorf("%q is among the notices: %t", notice, !want)
+		}
+	}
+}

@@ -32,6 +32,7 @@ var exitPrefixes = []string{
 var (
 	exitLine = regexp.MustCompile(`^\s*(?:(?:` + strings.Join(exitPrefixes, "|") + `)\s*)*` +
 		exitWord + `\s*(\d{1,3})\s*$`)
+	exitAtEnd = regexp.MustCompile(`^(.*)(` + exitWord + `\d{1,3})\s*$`)
 	// interruption begins a message that the kernel or systemd writes into the middle of another line.
 	interruption = regexp.MustCompile(kernelStamp + "|" + unitStatus)
 	// invisible matches the control sequences and control strings of ECMA-48, and control characters other than
@@ -81,4 +82,15 @@ func (f *exitFinder) scan(line string) (status int, found bool) {
 		}
 	}
 	return 0, false
+}
+
+// misplacedStatus returns the exit word and the number with which a line ends, unless the line shows a command.
+func misplacedStatus(line string) string {
+	if !strings.Contains(line, exitWord) {
+		return ""
+	}
+	if m := exitAtEnd.FindStringSubmatch(line); m != nil && !printCommand.MatchString(m[1]) {
+		return m[2]
+	}
+	return ""
 }

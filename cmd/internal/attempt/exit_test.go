@@ -10,7 +10,7 @@ const noStatus = -1
 
 // statusOn returns the status that a guest gives its job by printing output and powering off.
 func statusOn(output string, out io.Writer) int {
-	c := &console{watcher: newWatcher(Config{Console: out}, "c")}
+	c := &console{watcher: newWatcher(Config{Console: out, Notice: func(string, ...any) {}}, "c")}
 	for i := range len(output) { // a serial port delivers single bytes
 		c.add([]byte(output[i : i+1]))
 	}
