@@ -140,6 +140,7 @@ func (r *runner) runInOther(ctx context.Context, o otherSystem) error {
 		end = time.Now().Add(o.limit)
 	}
 	r.id, r.key, r.request.Nodes = o.id(), cmp.Or(o.key, o.id()), o.nodes
+	r.own.keyGiven = o.key != ""
 	r.launcher = append(o.launcherWords, strings.Fields(o.launcher)...)
 	r.end = func(context.Context) (time.Time, error) { return end, nil }
 	if o.requeue != "" {

@@ -35,7 +35,7 @@ var accelNames = []string{autoAccel, "kvm", "tcg"}
 // own describes the daemons that a job brings along.
 type own struct {
 	dir, device string // as given
-	keyGiven    bool   // for a job without a batch system
+	keyGiven    bool   // for a job outside Slurm
 
 	home     rootless.Home // empty: the job uses an installation
 	place    place         // of its checkpoints; at first, as an earlier attempt has noted it

@@ -82,7 +82,7 @@ func (r *runner) forgetState(succeeded bool) {
 	var keep []string
 	if !succeeded {
 		keep = append(r.script.Journals(), gapNote, progressNote)
-		if r.key != r.id {
+		if r.key != r.id || r.own.keyGiven {
 			keep = append(keep, allocationNote, bootedNote, privateNote, givenNote)
 		}
 	}

@@ -206,3 +206,13 @@ func TestConclude_BoundsTheAttemptsOnNodesThatAreTooSmall(t *testing.T) {
 		}
 	}
 }
+
+func TestForgetState_KeepsWhatAJobNeedsThatHasOnlyAKey(t *testing.T) {
+	t.Chdir(t.TempDir())
+	r := attemptOf(t, "7", 0, io.Discard)
+	_ = r.runInOther(t.Context(), otherSystem{names: names{key: "sim"}}) // it has no nodes
+	must(t, jobstate.Save(r.notes, bootedNote, booted{}))
+	r.forgetState(false)
+	_, err := jobstate.Load[booted](r.notes, bootedNote)
+	must(t, err)
+}
