@@ -154,7 +154,7 @@ func (t *Transcript) locate() {
 		}
 	case t.To.isPipe():
 		t.unsure = true
-		t.Notice("%s is a pipe, so the earlier output is not repeated; %s keeps all of it", t.Name, t.Notes.Path(t.Name))
+		t.Notice("the job's %s goes to a pipe, so the earlier part is not repeated; %s", t.Name, t.keeps())
 	case !t.To.isFile():
 	case err != nil: // an earlier release has made the copy
 		if t.Requeued && t.To.found.Size() < t.length {
@@ -169,9 +169,12 @@ func (t *Transcript) locate() {
 	}
 	if t.place.Piped = p.Piped && t.shown > 0; t.place.Piped && !t.To.isPipe() {
 		t.unsure = true
-		t.Notice("the earlier %s went to a pipe, whose reader may not have taken all of it; %s keeps all of it",
-			t.Name, t.Notes.Path(t.Name))
+		t.Notice("the earlier %s went to a pipe, whose reader may not have taken all of it; %s", t.Name, t.keeps())
 	}
+}
+
+func (t *Transcript) keeps() string {
+	return t.Notes.Path(t.Name) + " keeps all of it, until a job with this key begins anew"
 }
 
 func (t *Transcript) isMarkedFile() bool {
