@@ -107,7 +107,7 @@ func (d Destination) flush() error {
 type place struct {
 	Job     string `json:"job"`
 	From    int64  `json:"from_bytes"`              // the part of the stream before it has gone to the files of other jobs
-	Stopped *int64 `json:"stopped_bytes,omitempty"` // a write has failed at this position
+	Stopped *int64 `json:"stopped_bytes,omitempty"` // a write has failed here, or a flush since
 	Piped   bool   `json:"piped,omitempty"`         // a part has gone to a pipe, whose reader may have ended early
 	// Tee says where the stream begins in each file of a tee that reads it, by path.
 	Tee map[string]beginning `json:"tee,omitempty"`
@@ -134,6 +134,9 @@ func (t *Transcript) mark() {
 }
 
 func (t *Transcript) savePlace() {
+	if t.doubtful {
+		t.place.Stopped = new(t.flushed)
+	}
 	if t.usable() {
 		t.check(jobstate.Save(t.Notes, t.Name+placeSuffix, t.place))
 	}

@@ -45,6 +45,9 @@ type Transcript struct {
 	shown  int64    // so much of it has reached a destination
 	read   int64    // the position of the next Write
 
+	flushed  int64 // so much of what was shown is safe
+	doubtful bool  // a flush has failed, so the destination may lack the rest
+
 	place   place
 	marked  bool  // place describes what this attempt has written
 	unsure  bool  // the destination may lack what earlier attempts have shown
@@ -67,6 +70,7 @@ func Open(cfg Config) *Transcript {
 	if t.read = t.length; t.length > 0 {
 		t.locate()
 	}
+	t.flushed = t.shown
 	return t
 }
 
@@ -85,7 +89,7 @@ func (t *Transcript) Forget() {
 	if t.length > 0 {
 		t.truncate(0)
 	}
-	t.place, t.read, t.unsure, t.lost = place{}, 0, false, nil
+	t.place, t.read, t.unsure, t.doubtful, t.lost = place{}, 0, false, false, nil
 }
 
 // Len returns the length of the stream.
@@ -107,9 +111,7 @@ func (t *Transcript) Unsure() bool { return t.unsure || t.lost != nil }
 
 // Sync makes what has been written outlast a crash of the node: in the destination, or else in the copy.
 func (t *Transcript) Sync() error {
-	if t.lost == nil && t.marked {
-		t.lost = t.To.flush() // Linux reports such an error only once
-	}
+	t.flush()
 	if t.file != nil && !t.broken {
 		t.check(t.file.Sync())
 	}
@@ -129,12 +131,10 @@ func (t *Transcript) Close() error {
 
 func (t *Transcript) finish() error {
 	t.catchUp()
+	t.flush()
 	err := t.lost
 	if err == nil && t.shown < t.length {
 		err = t.failure
-	}
-	if err == nil && t.marked {
-		err = t.To.flush()
 	}
 	if t.file != nil {
 		t.check(t.file.Close())
@@ -147,6 +147,19 @@ func (t *Transcript) finish() error {
 	}
 	return fault.New(fault.NoSpace, "the job's %s is incomplete, but %s has all of it: %v",
 		t.Name, t.Notes.Path(t.Name), err)
+}
+
+// flush flushes the destination. If that fails, the next attempt shows again what has come since the last time.
+func (t *Transcript) flush() {
+	if t.lost != nil || !t.marked && t.flushed >= t.shown {
+		return
+	}
+	t.lost = t.To.flush() // Linux reports such an error only once
+	if t.doubtful = t.lost != nil; t.doubtful {
+		t.savePlace()
+	} else {
+		t.flushed = t.shown
+	}
 }
 
 // check goes on without the copy after an error: a full disk must not end the job.
@@ -169,6 +182,7 @@ func (t *Transcript) usable() bool {
 }
 
 func (t *Transcript) truncate(size int64) {
+	t.flushed = min(t.flushed, size)
 	if t.length, t.shown, t.marked = size, min(t.shown, size), false; t.usable() {
 		t.check(t.file.Truncate(size))
 	}

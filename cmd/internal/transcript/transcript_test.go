@@ -188,3 +188,26 @@ func TestTranscript_FailsAndKeepsItsCopyUntilThereIsRoom(t *testing.T) {
 		t.Errorf("%q, %v", d.text, err)
 	}
 }
+
+func TestOpen_ShowsAgainWhatWasNotFlushed(t *testing.T) {
+	dir := t.TempDir()
+	cfg := configIn(t, dir)
+	open := func(job string) (*transcript.Transcript, *os.File) {
+		f, err := os.Create(dir + "/" + job)
+		must(t, err)
+		cfg.To, cfg.Job = transcript.To(f), job
+		return transcript.Open(cfg), f
+	}
+	tr, f := open("7")
+	_, before := io.WriteString(tr, "a\n")
+	must(t, errors.Join(before, tr.Sync()))
+	_, after := io.WriteString(tr, "b\n")
+	if must(t, errors.Join(after, f.Close())); tr.Close() == nil {
+		t.Error("a closed file has been flushed")
+	}
+	tr, f = open("8")
+	must(t, errors.Join(tr.Close(), f.Close()))
+	if got, err := os.ReadFile(f.Name()); string(got) != "b\n" {
+		t.Errorf("the next job has shown %q, %v", got, err)
+	}
+}
