@@ -11,7 +11,7 @@ import (
 // The notes of a job whose output is its consoles.
 const (
 	progressNote = "progress.json" // how far they have been copied
-	unshownNote  = "unshown.json"  // the ID of a job that has finished, and whose output is only in its copy
+	unshownNote  = "unshown.json"  // the ID of a job that has ended, and whose output is only in its copy
 )
 
 // maxUnnoted is as much as a checkpoint has of one console.
@@ -65,7 +65,7 @@ func (r *runner) keepsNotes() bool {
 // keep only the output of a command.
 func (r *runner) hasDroppedLines() bool { return r.script.Command == nil && !r.streams[0].HasCopy() }
 
-// keepCopy is for a job that has finished, but whose output has failed. If it is over, its checkpoints are gone.
+// keepCopy is for a job that has ended, and whose output has failed. If it is over, its checkpoints are gone.
 func (r *runner) keepCopy(over bool) {
 	if over {
 		r.forgetState(true)
@@ -77,10 +77,11 @@ func (r *runner) keepCopy(over bool) {
 
 // spareCopy keeps guests that have booted from replacing that copy.
 func (r *runner) spareCopy() error {
-	_, noted := os.Stat(r.notes.Path(unshownNote))
-	if _, kept := os.Stat(r.notes.Path(consoleNote)); noted != nil || kept != nil || r.request.Fresh {
+	earlier, err := jobstate.Load[string](r.notes, unshownNote)
+	_, absent := os.Stat(r.notes.Path(consoleNote))
+	if isUnwritten(err) || absent != nil || r.request.Fresh || r.request.FreshOnce && earlier != r.id || r.hasRunHere() {
 		return nil
 	}
-	return fault.WithHint(fault.New(fault.Exists, "an earlier job has finished, and its output is only in %s",
+	return fault.WithHint(fault.New(fault.Exists, "an earlier job has ended, and its output is only in %s",
 		r.notes.Path(consoleNote)), "move that file away, or discard it with --fresh")
 }

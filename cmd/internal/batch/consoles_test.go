@@ -90,6 +90,31 @@ func TestConclude_KeepsTheCopyOfAFailedJobFromTheNextBoot(t *testing.T) {
 	}
 }
 
+func TestConclude_KeepsTheCopyIfTheAttemptHasFailedToo(t *testing.T) {
+	t.Chdir(t.TempDir())
+	var notices strings.Builder
+	r := attemptOnAFullDisk(t)
+	r.env.Stderr = &notices
+	wantClass(t, r.conclude(t.Context(), attempt.Result{}, fault.New(fault.Aborted, "g1 has failed")), fault.Aborted)
+	if !strings.Contains(notices.String(), r.notes.Path(consoleNote)) {
+		t.Errorf("the job has not named its copy: %q", &notices)
+	}
+	wantClass(t, attemptOf(t, "8", 0, io.Discard).began(false), fault.Exists)
+}
+
+func TestBegan_RefusesNoRequeuedJobForACopyThatItKeepsOrMayDiscard(t *testing.T) {
+	for id, want := range map[string]string{"7": "line\n", "8": ""} {
+		t.Chdir(t.TempDir())
+		wantClass(t, attemptOnAFullDisk(t).conclude(t.Context(), attempt.Result{Status: 3}, nil), fault.NoSpace)
+		var shown strings.Builder
+		r := attemptOf(t, id, 1, &shown)
+		r.request.FreshOnce = true
+		if must(t, errors.Join(r.began(false), r.closeStreams())); shown.String() != want {
+			t.Errorf("job %s has shown %q", id, &shown)
+		}
+	}
+}
+
 func TestConclude_PausesOnlyIfTheOutputOrItsCopyHasTheLines(t *testing.T) {
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	must(t, err)

@@ -248,11 +248,16 @@ func (r *runner) conclude(ctx context.Context, result attempt.Result, err error)
 		result, err = attempt.Result{Outcome: attempt.Paused}, nil
 	}
 	finished := result.Outcome == attempt.Finished
-	lost := r.closeStreams()
-	if lost != nil && err == nil && (finished || r.hasDroppedLines()) { // otherwise the next attempt shows the rest
-		if err = lost; finished {
-			defer r.keepCopy(r.isOver(result))
-		}
+	switch lost := r.closeStreams(); {
+	case lost == nil:
+	case err == nil && finished:
+		err = lost
+		defer r.keepCopy(r.isOver(result))
+	case err == nil && r.hasDroppedLines(): // otherwise the next attempt shows the rest
+		err = lost
+	case err != nil && r.script.Command == nil:
+		r.env.Notice("%v", lost)
+		r.keepCopy(false)
 	}
 	status := result.Status
 	if err == nil && finished && status == 0 {

@@ -54,13 +54,18 @@ func (r *runner) firstAllocation() allocation.Job {
 	return first
 }
 
+// hasRunHere reports whether the notes are those of an earlier attempt of this job.
+func (r *runner) hasRunHere() bool {
+	owner, _ := jobstate.Load[string](r.notes, ownerNote) // without one, it is better to repeat output than to hide it
+	return r.requeued && owner == r.id
+}
+
 // takeNotes is called when the guests run. From then on, the notes are this job's.
 func (r *runner) takeNotes(restarted bool) {
 	if !restarted { // the guests see all that the batch script has written
 		r.script.Rerun = rerun.Period{}
 	}
-	owner, _ := jobstate.Load[string](r.notes, ownerNote) // without one, it is better to repeat output than to hide it
-	if !restarted && (!r.requeued || owner != r.id) {
+	if !restarted && !r.hasRunHere() {
 		r.forget()
 	}
 	r.notePlace(restarted)
@@ -82,8 +87,10 @@ func (r *runner) forgetState(succeeded bool) {
 	var keep []string
 	if !succeeded {
 		keep = append(r.script.Journals(), gapNote, progressNote)
-		if r.key != r.id || r.own.keyGiven {
+		if r.key != r.id {
 			keep = append(keep, allocationNote, bootedNote, privateNote, givenNote)
+		} else if r.own.keyGiven {
+			keep = append(keep, bootedNote)
 		}
 	}
 	for _, t := range r.streams {

@@ -212,7 +212,9 @@ func TestForgetState_KeepsWhatAJobNeedsThatHasOnlyAKey(t *testing.T) {
 	r := attemptOf(t, "7", 0, io.Discard)
 	_ = r.runInOther(t.Context(), otherSystem{names: names{key: "sim"}}) // it has no nodes
 	must(t, jobstate.Save(r.notes, bootedNote, booted{}))
+	must(t, jobstate.Save(r.notes, allocationNote, allocation.Job{}))
 	r.forgetState(false)
-	_, err := jobstate.Load[booted](r.notes, bootedNote)
-	must(t, err)
+	if left, err := os.ReadDir(r.notes.Path("")); len(left) != 1 || left[0].Name() != bootedNote {
+		t.Errorf("the job has left %v, %v", left, err)
+	}
 }
