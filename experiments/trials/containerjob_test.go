@@ -53,7 +53,7 @@ func (j containerJobs) begin(args ...string) (job *exec.Cmd, output func() strin
 	hook("job", "begin", "--user", user)
 	ctx, cancel := context.WithTimeout(j.Context(), 2*bootBudget)
 	job = exec.CommandContext(ctx, "nsenter", append([]string{"-t", j.agentPID("n1"), "-n", "-S", user, "-G", user,
-		j.Dir + "/fermata", "job", "run", "--job", id, "--interval", "never"}, args...)...)
+		"env", "--default-signal", j.Dir + "/fermata", "job", "run", "--job", id, "--interval", "never"}, args...)...)
 	job.Dir, job.Env = j.home, []string{
 		"PATH=/usr/bin:/bin", "FERMATA_JOBS_DIR=" + node + "/jobs",
 		"FERMATA_CONTAINER_CACHE=" + j.Dir + "/containers", "FERMATA_CONTAINER_KERNEL=" + j.Dir + "/vmlinuz",

@@ -124,7 +124,8 @@ func (w workstation) begin(flags ...string) localRun {
 	w.check(err)
 	const script = `ip link set lo up; [ ! -e /dev/kvm ] || mount --bind "$0/closed" /dev/kvm; cd "$0/home/case"
 u=$1 variable=$2; shift 2
-exec setpriv --reuid=$u --regid=$u --clear-groups env -i "$variable" HOME="$0/home" TMPDIR="$0/tmp" PATH=/usr/bin:/bin \
+exec setpriv --reuid=$u --regid=$u --clear-groups env -i --default-signal \
+	"$variable" HOME="$0/home" TMPDIR="$0/tmp" PATH=/usr/bin:/bin \
 	https_proxy=http://127.0.0.1:9 FERMATA_CONTAINER_KERNEL="$0/vmlinuz" "$0/fermata" run "$@" "$0/image" sh /job.sh`
 	cmd := exec.Command("sh", append([]string{"-ec", script, w.dir, w.user, w.variable}, flags...)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS, Setpgid: true}
