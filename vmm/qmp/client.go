@@ -104,28 +104,30 @@ func New(ctx context.Context, conn *net.UnixConn) (*Client, error) {
 	return c, nil
 }
 
-// readGreeting reads the greeting directly, because the reader has not started yet.
+// readGreeting reads the greeting directly, because the reader has not started yet. It skips messages for the previous
+// client, which QEMU goes on sending until just before it greets (monitor_qmp_event in monitor/qmp.c).
 func (c *Client) readGreeting(ctx context.Context, in *lines) error {
-	var line []byte
-	err := wait.ForIO(ctx, c.conn.SetReadDeadline, func() (err error) {
-		line, err = in.next()
-		return err
-	})
-	if err != nil {
-		if ctx.Err() != nil {
-			return fmt.Errorf("greeting: %w: %w", ErrUnanswered, err)
+	for {
+		var line []byte
+		err := wait.ForIO(ctx, c.conn.SetReadDeadline, func() (err error) {
+			line, err = in.next()
+			return err
+		})
+		if err != nil {
+			if ctx.Err() != nil {
+				return fmt.Errorf("greeting: %w: %w", ErrUnanswered, err)
+			}
+			return fmt.Errorf("greeting: %w", err)
 		}
-		return fmt.Errorf("greeting: %w", err)
+		m, err := decode(line)
+		if err != nil {
+			return fmt.Errorf("greeting: %w", err)
+		}
+		if m.kind == kindGreeting {
+			c.greeting = m.greeting
+			return nil
+		}
 	}
-	m, err := decode(line)
-	if err != nil {
-		return fmt.Errorf("greeting: %w", err)
-	}
-	if m.kind != kindGreeting {
-		return fmt.Errorf("%w: the first message is not a greeting", ErrProtocol)
-	}
-	c.greeting = m.greeting
-	return nil
 }
 
 // Greeting returns the monitor's greeting.

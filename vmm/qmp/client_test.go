@@ -352,11 +352,29 @@ func TestNew_NoGreeting(t *testing.T) {
 	})
 	t.Run("another protocol", func(t *testing.T) {
 		conn, m := pair(t)
-		m.say(`{"event": "STOP"}`)
+		m.say(`QEMU 7.2.22 monitor - type 'help' for more information`)
 		if _, err := New(t.Context(), conn); !errors.Is(err, ErrProtocol) {
 			t.Errorf("error %v, want ErrProtocol", err)
 		}
 	})
+}
+
+func TestNew_SkipsWhatWasMeantForThePreviousClient(t *testing.T) {
+	conn, m := pair(t)
+	m.say(`{"event": "STOP"}`)
+	m.say(`{"return": {}, "id": 7}`)
+	greeted := make(chan error, 1)
+	go func() { greeted <- m.greet() }()
+	c, err := New(t.Context(), conn)
+	if err := errors.Join(err, <-greeted); err != nil {
+		t.Fatal(err)
+	}
+	if err := c.Close(); err != nil {
+		t.Error(err)
+	}
+	for e := range c.Events() {
+		t.Errorf("the client has got the event %s", e.Name)
+	}
 }
 
 // TestClient_GetFD sends one end of a pipe and uses what arrives.
