@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"sync/atomic"
 	"syscall"
 
 	"fermata/cmd/internal/jobstate"
@@ -27,6 +28,8 @@ type Destination struct {
 
 	file  *os.File    // nil: it is none
 	found fs.FileInfo // before this process has written to it
+	// late is the first error of a flush. Linux reports it only once, but it concerns all streams that share the file.
+	late *atomic.Pointer[error]
 }
 
 // To looks at a destination. Call it before anything else is written there.
@@ -34,7 +37,7 @@ func To(w io.Writer) Destination {
 	d := Destination{Writer: w}
 	if f, isFile := w.(*os.File); isFile {
 		if info, err := f.Stat(); err == nil {
-			d.file, d.found = f, info
+			d.file, d.found, d.late = f, info, new(atomic.Pointer[error])
 		}
 	}
 	return d
@@ -96,8 +99,11 @@ func (d Destination) flush() error {
 	if !d.isFile() {
 		return nil
 	}
-	if err := d.file.Sync(); !errors.Is(err, syscall.EINVAL) && !errors.Is(err, errors.ErrUnsupported) {
-		return err
+	if err := d.file.Sync(); err != nil && !errors.Is(err, syscall.EINVAL) && !errors.Is(err, errors.ErrUnsupported) {
+		d.late.CompareAndSwap(nil, &err)
+	}
+	if late := d.late.Load(); late != nil {
+		return *late
 	}
 	return nil
 }

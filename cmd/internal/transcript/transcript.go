@@ -154,7 +154,7 @@ func (t *Transcript) flush() {
 	if t.lost != nil || !t.marked && t.flushed >= t.shown {
 		return
 	}
-	t.lost = t.To.flush() // Linux reports such an error only once
+	t.lost = t.To.flush()
 	if t.doubtful = t.lost != nil; t.doubtful {
 		t.savePlace()
 	} else {
