@@ -115,6 +115,20 @@ func TestBegan_RefusesNoRequeuedJobForACopyThatItKeepsOrMayDiscard(t *testing.T)
 	}
 }
 
+func TestConclude_GivesUpTheCopyOnceItHasBeenShown(t *testing.T) {
+	t.Chdir(t.TempDir())
+	failed := fault.New(fault.Aborted, "g1 has failed")
+	wantClass(t, attemptOnAFullDisk(t).conclude(t.Context(), attempt.Result{}, failed), fault.Aborted)
+	for range 2 {
+		refused := attemptOf(t, "8", 0, io.Discard)
+		wantClass(t, refused.conclude(t.Context(), attempt.Result{}, refused.began(false)), fault.Exists)
+	}
+	r := attemptOf(t, "7", 1, io.Discard)
+	must(t, r.began(false))
+	wantClass(t, r.conclude(t.Context(), attempt.Result{}, failed), fault.Aborted)
+	must(t, attemptOf(t, "8", 0, io.Discard).began(false))
+}
+
 func TestConclude_PausesOnlyIfTheOutputOrItsCopyHasTheLines(t *testing.T) {
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	must(t, err)

@@ -249,7 +249,9 @@ func (r *runner) conclude(ctx context.Context, result attempt.Result, err error)
 	}
 	finished := result.Outcome == attempt.Finished
 	switch lost := r.closeStreams(); {
+	case len(r.streams) == 0:
 	case lost == nil:
+		r.forgetNote(unshownNote)
 	case err == nil && finished:
 		err = lost
 		defer r.keepCopy(r.isOver(result))

@@ -90,7 +90,7 @@ func (r *runner) forgetState(succeeded bool) {
 		if r.key != r.id {
 			keep = append(keep, allocationNote, bootedNote, privateNote, givenNote)
 		} else if r.own.keyGiven {
-			keep = append(keep, bootedNote)
+			keep = append(keep, bootedNote, privateNote)
 		}
 	}
 	for _, t := range r.streams {

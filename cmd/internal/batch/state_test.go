@@ -213,8 +213,10 @@ func TestForgetState_KeepsWhatAJobNeedsThatHasOnlyAKey(t *testing.T) {
 	_ = r.runInOther(t.Context(), otherSystem{names: names{key: "sim"}}) // it has no nodes
 	must(t, jobstate.Save(r.notes, bootedNote, booted{}))
 	must(t, jobstate.Save(r.notes, allocationNote, allocation.Job{}))
+	must(t, jobstate.Save(r.notes, privateNote, place{}))
 	r.forgetState(false)
-	if left, err := os.ReadDir(r.notes.Path("")); len(left) != 1 || left[0].Name() != bootedNote {
+	left, err := os.ReadDir(r.notes.Path(""))
+	if len(left) != 2 || left[0].Name() != bootedNote || left[1].Name() != privateNote {
 		t.Errorf("the job has left %v, %v", left, err)
 	}
 }
