@@ -1,12 +1,9 @@
 package attempt_test
 
 import (
-	"context"
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"google.golang.org/grpc"
 
 	"fermata/cmd/internal/attempt"
 	"fermata/coordinator/coordinatortest"
@@ -112,25 +109,10 @@ func TestRun_PausesIfACheckpointCutsAStatusAfterAnotherGuestHasSucceeded(t *test
 	d.next(j).want(attempt.Result{Status: 3})
 }
 
-// unreadable lets no console of g2 be opened once it is set.
-type unreadable struct {
-	attempt.Conn
-	set *atomic.Bool
-}
-
-func (u unreadable) Console(
-	ctx context.Context, req *api.ConsoleRequest, options ...grpc.CallOption,
-) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
-	if req.GetGuest() == "g2" && u.set.Load() {
-		return nil, fault.New(fault.Unavailable, "the agent has ended")
-	}
-	return u.Conn.Console(ctx, req, options...)
-}
-
 func TestRun_LeavesLinesOpenIfItFailsAfterStatusZero(t *testing.T) {
 	t.Parallel()
 	d, broken := newDirectory(t), new(atomic.Bool)
-	j := d.submit(through(func(conn attempt.Conn) attempt.Conn { return unreadable{conn, broken} }),
+	j := d.submit(refuseSecond(errAgentEnded, func(*api.ConsoleRequest) bool { return broken.Load() }),
 		func(c *attempt.Config) { c.Patience = time.Second }).running()
 	d.print("g2", "ready\nferm")
 	d.await("the job reads that", func() bool { return d.received.Load() == int64(len("ready\nferm")) })

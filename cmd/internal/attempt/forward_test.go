@@ -1,28 +1,20 @@
 package attempt_test
 
 import (
-	"context"
 	"math"
 	"sync/atomic"
 	"testing"
 
-	"google.golang.org/grpc"
-
-	"fermata/cmd/internal/attempt"
-	"fermata/cmd/internal/remote"
 	"fermata/coordinator/coordinatortest"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
 
 // saved takes a checkpoint, and returns its ID.
-func (j *job) saved() (id string) {
+func (j *job) saved() string {
 	j.site.t.Helper()
-	must(j.site.t, j.call(func(ctx context.Context, c api.OperatorClient) error {
-		result, err := remote.Request(c.TakeCheckpoint, &api.CheckpointRequest{Cluster: cluster}).Await(ctx, nil)
-		id = result.GetCheckpoint().GetId()
-		return err
-	}))
+	id, err := j.takeCheckpoint()
+	must(j.site.t, err)
 	return id
 }
 
@@ -89,33 +81,17 @@ func TestRun_LacksNothingIfACheckpointBeginsInALineThatALaterIncarnationHasEnded
 	d.finish(d.next(j, alone), "3\n", "1\nenergy = -75\n2\n3\n")
 }
 
-// offLater is offConn for the incarnations after an epoch, once that is set.
-type offLater struct {
-	attempt.Conn
-	after *atomic.Uint64
-}
-
-func (c offLater) Console(
-	ctx context.Context, req *api.ConsoleRequest, options ...grpc.CallOption,
-) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
-	if req.GetEpoch() > c.after.Load() {
-		return offConn{c.Conn, true}.Console(ctx, req, options...)
-	}
-	return c.Conn.Console(ctx, req, options...)
-}
-
 func TestRun_FailsIfACheckpointThatItHadLeftBehindLacksTheEndOfAGuest(t *testing.T) {
 	t.Parallel()
 	d, after, seen := newDirectory(t), new(atomic.Uint64), new(atomic.Uint64)
 	after.Store(math.MaxUint64)
 	d.deaf.Store(true)
-	j := d.submit(through(func(conn attempt.Conn) attempt.Conn {
-		return intercepted{Conn: offLater{conn, after}, cluster: func(c *api.Cluster) {
+	j := d.submit(refuseSecond(errNoConsole, func(req *api.ConsoleRequest) bool { return req.GetEpoch() > after.Load() }),
+		intercepted{cluster: func(c *api.Cluster) {
 			if seen.Store(c.Guests[1].Epoch); c.Guests[1].Epoch > after.Load() {
 				powerOff(c.Guests[1])
 			}
-		}}
-	})).running()
+		}}.install).running()
 	earlier := j.saved()
 	d.print("g2", "done\n")
 	later := j.saved()

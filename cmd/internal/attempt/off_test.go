@@ -2,7 +2,6 @@ package attempt_test
 
 import (
 	"context"
-	"math"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -17,30 +16,42 @@ import (
 	"fermata/protocol/fault"
 )
 
-// offConn shows g2 as a guest that had powered off before the checkpoint. Like a real agent, it has no console of it,
-// and one before 0.4.0 does not know the guest at all.
-type offConn struct {
+var (
+	errNoConsole  = fault.New(fault.NotFound, "no such console")
+	errAgentEnded = fault.New(fault.Unavailable, "the agent has ended")
+)
+
+// refusing answers some requests for the console of g2 with an error.
+type refusing struct {
 	attempt.Conn
-	older bool
+	which func(*api.ConsoleRequest) bool
+	err   error
 }
 
+func refuseSecond(err error, which func(*api.ConsoleRequest) bool) func(*attempt.Config) {
+	return through(func(conn attempt.Conn) attempt.Conn { return refusing{conn, which, err} })
+}
+
+func (r refusing) Console(
+	ctx context.Context, req *api.ConsoleRequest, options ...grpc.CallOption,
+) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
+	if req.GetGuest() == "g2" && r.which(req) {
+		return nil, r.err
+	}
+	return r.Conn.Console(ctx, req, options...)
+}
+
+// secondOff shows g2 as a guest that had powered off before the checkpoint. Like a real agent, it has no console of it,
+// and one before 0.4.0 does not know the guest at all.
 func secondOff(older bool) func(*attempt.Config) {
-	return through(func(conn attempt.Conn) attempt.Conn {
-		return intercepted{Conn: offConn{conn, older}, cluster: func(c *api.Cluster) { powerOff(c.Guests[1]) }}
-	})
+	return func(c *attempt.Config) {
+		refuseSecond(errNoConsole, func(req *api.ConsoleRequest) bool { return older || !req.GetSaved() })(c)
+		intercepted{cluster: func(c *api.Cluster) { powerOff(c.Guests[1]) }}.install(c)
+	}
 }
 
 func powerOff(g *api.GuestStatus) {
 	g.State, g.Ending = api.GuestState_GUEST_STATE_DEAD, api.GuestEnding_GUEST_ENDING_POWERED_OFF
-}
-
-func (c offConn) Console(
-	ctx context.Context, req *api.ConsoleRequest, options ...grpc.CallOption,
-) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
-	if req.GetGuest() == "g2" && (c.older || !req.GetSaved()) {
-		return nil, fault.New(fault.NotFound, "no such console")
-	}
-	return c.Conn.Console(ctx, req, options...)
 }
 
 // offUnseen returns a job that has not read the last output of g2, and has a checkpoint.
@@ -96,23 +107,11 @@ func TestRun_NeedsNoCheckpointWithTheEndOfAGuestThatItHasRead(t *testing.T) {
 	d.finish(d.next(j, secondOff(true)), "", "g2: done\n")
 }
 
-// unfollowed lets no console of g2 be followed.
-type unfollowed struct{ attempt.Conn }
-
-func (u unfollowed) Console(
-	ctx context.Context, req *api.ConsoleRequest, options ...grpc.CallOption,
-) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
-	if req.GetGuest() == "g2" && req.GetFollow() {
-		return nil, fault.New(fault.Unavailable, "the agent has ended")
-	}
-	return u.Conn.Console(ctx, req, options...)
-}
-
 func TestRun_LooksForTheEndOfAGuestThatHasPoweredOffBeforeItSucceeds(t *testing.T) {
 	t.Parallel()
 	d := newDirectory(t)
 	d.setConsoles(coordinatortest.Consoles{Older: true})
-	broken := through(func(conn attempt.Conn) attempt.Conn { return unfollowed{conn} })
+	broken := refuseSecond(errAgentEnded, (*api.ConsoleRequest).GetFollow)
 	j := d.next(d.offUnseen(), secondOff(false), broken).running()
 	d.print("g1", "fermata-exit 0\n")
 	_, err := j.wait()
@@ -134,15 +133,14 @@ func TestRun_DoesNotSucceedIfANodeHasDroppedTheEndOfAGuestThatHasPoweredOff(t *t
 	for name, lost := range map[string]bool{"with the job": true, "alone": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			d, dropped, seen := newDirectory(t), new(atomic.Uint64), new(atomic.Int32)
-			dropped.Store(math.MaxUint64)
-			j := d.submit(func(c *attempt.Config) { c.Patience = time.Second }, through(func(conn attempt.Conn) attempt.Conn {
-				return intercepted{Conn: offLater{conn, dropped}, cluster: func(c *api.Cluster) {
+			d, dropped, seen := newDirectory(t), new(atomic.Bool), new(atomic.Int32)
+			j := d.submit(func(c *attempt.Config) { c.Patience = time.Second },
+				refuseSecond(errNoConsole, func(*api.ConsoleRequest) bool { return dropped.Load() }),
+				intercepted{cluster: func(c *api.Cluster) {
 					if !slices.ContainsFunc(c.Guests, func(g *api.GuestStatus) bool { return g.Ending == 0 }) {
 						seen.Add(1)
 					}
-				}}
-			})).running()
+				}}.install).running()
 			d.print("g2", "1\n")
 			d.await("the job copies that", func() bool { return d.shown() == "g2: 1\n" })
 			d.deaf.Store(true)
@@ -154,7 +152,7 @@ func TestRun_DoesNotSucceedIfANodeHasDroppedTheEndOfAGuestThatHasPoweredOff(t *t
 			if d.blind.Store(lost); lost {
 				d.await("the job's look hangs", d.hangs.Load)
 			}
-			dropped.Store(0)
+			dropped.Store(true)
 			if d.deaf.Store(false); lost {
 				j.warnings <- attempt.Lost
 				j.want(interrupted)

@@ -11,15 +11,20 @@ import (
 
 var interrupted = attempt.Result{Outcome: attempt.Paused, Interrupted: true}
 
+func (d *directory) awaitNotedLine() {
+	d.t.Helper()
+	d.await("the job notes a line of g1", func() bool {
+		noted := d.recall().Progress
+		return noted != nil && noted.Guests["g1"].Offset > 0
+	})
+}
+
 // away returns a job that has copied and noted the line "1", and then has lost its way to the console.
 func (d *directory) away() *job {
 	d.t.Helper()
 	j := d.submit(alone).running()
 	d.show("1\n")
-	d.await("the job notes that", func() bool {
-		noted := d.recall().Progress
-		return noted != nil && noted.Guests["g1"].Offset > 0
-	})
+	d.awaitNotedLine()
 	d.deaf.Store(true)
 	return j
 }
@@ -219,10 +224,7 @@ func TestRun_RepeatsNothingThatASlowOutputHasGotSinceTheNote(t *testing.T) {
 	t.Parallel()
 	d := newDirectory(t)
 	j := d.behind(counted(20))
-	d.await("the job notes a line", func() bool {
-		noted := d.recall().Progress
-		return noted != nil && noted.Guests["g1"].Offset > 0
-	})
+	d.awaitNotedLine()
 	d.readOnly.Store(true)
 	d.await("the job copies the rest", func() bool { return d.shown() == counted(20) })
 	must(t, j.checkpoint())

@@ -305,11 +305,19 @@ func (j *job) call(calls func(context.Context, api.OperatorClient) error) error 
 }
 
 func (j *job) checkpoint() error {
-	return j.call(func(ctx context.Context, c api.OperatorClient) error {
+	_, err := j.takeCheckpoint()
+	return err
+}
+
+func (j *job) takeCheckpoint() (id string, err error) {
+	err = j.call(func(ctx context.Context, c api.OperatorClient) error {
 		events, err := c.TakeCheckpoint(ctx, &api.CheckpointRequest{Cluster: cluster})
-		if err == nil {
-			_, err = client.Result(events, nil)
+		if err != nil {
+			return err
 		}
+		result, err := client.Result(events, nil)
+		id = result.GetCheckpoint().GetId()
 		return err
 	})
+	return id, err
 }
