@@ -113,7 +113,7 @@ func (d Destination) flush() error {
 type place struct {
 	Job     string `json:"job"`
 	From    int64  `json:"from_bytes"`              // the part of the stream before it has gone to the files of other jobs
-	Stopped *int64 `json:"stopped_bytes,omitempty"` // a write has failed here, or a flush since
+	Stopped *int64 `json:"stopped_bytes,omitempty"` // the destination may lack the stream from here on
 	Piped   bool   `json:"piped,omitempty"`         // a part has gone to a pipe, whose reader may have ended early
 	// Tee says where the stream begins in each file of a tee that reads it, by path.
 	Tee map[string]beginning `json:"tee,omitempty"`

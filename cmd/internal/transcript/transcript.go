@@ -45,7 +45,7 @@ type Transcript struct {
 	shown  int64    // so much of it has reached a destination
 	read   int64    // the position of the next Write
 
-	flushed  int64 // so much of what was shown is safe
+	flushed  int64 // the position in the stream up to which the destination has been flushed
 	doubtful bool  // a flush has failed, so the destination may lack the rest
 
 	place   place
