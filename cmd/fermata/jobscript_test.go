@@ -122,3 +122,18 @@ func TestSlurmRun_IsRequeuedIfItCannotReadItsComment(t *testing.T) {
 		t.Errorf("status %d, srun %q, scontrol %q\n%s", status, h.calls("srun"), h.calls("scontrol"), notices)
 	}
 }
+
+// Slurm signals the processes of a job some time after its requeue, and one after the other.
+func TestSlurmRun_EndsAfterItsScript(t *testing.T) {
+	const signals = `(sleep 0.2; kill -TERM $PPID; sleep 0.2; kill -TERM $SLURM_TASK_PID) >/dev/null 2>&1 &`
+	for name, id := range map[string]string{"a launcher fails": "17", "the prolog was skipped": "18"} {
+		t.Run(name, func(t *testing.T) {
+			h := newJobHost(t, "17", map[string]string{"squeue": "", "scontrol": signals, "srun": "exit 1", "mv": ""})
+			_, notices := h.run("export SLURM_TASK_PID=$$; fermata slurm run cluster.yaml; mv result result.1; true",
+				"SLURM_JOB_ID="+id, "SLURM_RESTART_COUNT=1", "ENVIRONMENT=BATCH", "SLURM_SUBMIT_DIR="+h.dir)
+			if len(h.calls("scontrol")) != 1 || len(h.calls("mv")) > 0 {
+				t.Errorf("scontrol %q, mv %q; want a requeue, and no more\n%s", h.calls("scontrol"), h.calls("mv"), notices)
+			}
+		})
+	}
+}

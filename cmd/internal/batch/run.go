@@ -106,7 +106,8 @@ type runner struct {
 	preempted      func(context.Context) bool                // nil: unknown
 	suspended      func(ctx context.Context, id string) bool // likewise, for any job
 
-	gaps gaps
+	gaps   gaps
+	linger linger
 }
 
 func (r *runner) addFlags(c *cobra.Command) {
@@ -304,27 +305,18 @@ func (r *runner) pause(ctx context.Context) error {
 	return r.resubmit(ctx)
 }
 
-// terminationBudget is how long a job that has requeued itself waits for the signal that ends its script.
-const terminationBudget = 10 * time.Second
-
 // resubmit requeues the job, if its batch system can.
 func (r *runner) resubmit(ctx context.Context) error {
 	if r.requeue == nil {
 		return r.leave()
 	}
 	r.env.Notice("requeueing the job")
-	terminated, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
-	defer stop()
 	if err := r.requeue(ctx); err != nil {
 		r.env.Notice("the job was not requeued by itself: %v", err)
 		return r.leave()
 	}
-	if r.steps != nil && !r.steps.replaced && !r.terminated.Load() { // or the script would go on
-		select {
-		case <-terminated.Done():
-		case <-time.After(terminationBudget):
-		}
-	}
+	r.env.TakeSignals() // the SIGTERM that follows is no news
+	r.linger.requeued = true
 	return app.Status(exitPaused)
 }
 

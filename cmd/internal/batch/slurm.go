@@ -51,7 +51,7 @@ as FERMATA_AT_WALLTIME, or by --comment=fermata:key=sim,interval=10m of sbatch.`
 	return c
 }
 
-func (r *runner) runInSlurm(c *cobra.Command, group int) error {
+func (r *runner) runInSlurm(c *cobra.Command, group int) (err error) {
 	r.passesInput, r.requeuesAlways = true, true
 	slurm.EnsurePath()
 	job, err := slurm.JobOf(r.env.Getenv)
@@ -65,6 +65,14 @@ func (r *runner) runInSlurm(c *cobra.Command, group int) error {
 	if script.Tasks > 1 {
 		return fault.WithHint(app.Usagef("srun has started this command %d times", script.Tasks),
 			"leave srun out; the command uses all nodes of the job")
+	}
+	if script.Batch && !script.Replaced {
+		r.linger.watch()
+		defer func() {
+			if err != nil {
+				r.linger.wait()
+			}
+		}()
 	}
 	r.to, r.preempted = destinationsOf(r.env.Stdout, r.env.Stderr, script.Launched), job.Preempted
 	r.steps, r.script.Rerun = stepsOf(job, script), rerunOf(script)
