@@ -54,6 +54,11 @@ type signature struct {
 	Details map[string]string `json:"details,omitempty"`
 }
 
+// mayBecome reports whether a call with another What may be this one with a changed line, as a date makes it.
+func (s signature) mayBecome(c signature) bool {
+	return s.Given == c.Given && s.Output == c.Output && s.Details[order.Variable] == c.Details[order.Variable]
+}
+
 // step is a call of Fermata in a script.
 type step struct {
 	signature
@@ -121,6 +126,9 @@ func (s *steps) find(c signature) (at int, varies []string) {
 	return at, varies
 }
 
+// isDue reports whether an earlier attempt has left a step unfinished, and this one has not come to it.
+func (s *steps) isDue(e step) bool { return !e.Ended && e.Attempt != s.restarts }
+
 // isFutile reports whether the latest attempts have each saved a step that no later one has continued.
 func (s *steps) isFutile() bool {
 	for back := 1; back <= maxAbandoned; back++ {
@@ -158,9 +166,8 @@ func (s *steps) enter(c signature, salt string) (step, error) {
 		}
 	}
 	last := len(s.all) - 1
-	if s.at < 0 && last >= 0 && slices.IndexFunc(s.all, due) == last && !s.all[last].Ended &&
-		s.all[last].Given == c.Given && s.all[last].Output == c.Output {
-		s.at = last // its command line has changed, as one with a date does
+	if s.at < 0 && last >= 0 && slices.IndexFunc(s.all, due) == last && !s.all[last].Ended && s.all[last].mayBecome(c) {
+		s.at = last
 	}
 	if s.at < 0 && s.isFutile() {
 		return step{}, fault.WithHint(
@@ -283,9 +290,14 @@ func (r *runner) enterStep(ctx context.Context) (step, error) {
 	if len(s.all) == 0 {
 		s.sweep(ctx, prefix)
 	}
+	known := len(s.all)
 	e, err := s.enter(r.signature(), salt)
 	if err != nil {
 		return e, err
+	}
+	if due := slices.IndexFunc(s.all, s.isDue); due >= 0 && s.at == known {
+		r.env.Notice("this command is new, and an earlier one has not finished; if the script has skipped that one, "+
+			"its results are missing, and a new job continues it with --key %s", s.all[due].Key)
 	}
 	if s.isFirstTwin() {
 		r.env.Notice("this command is identical to an earlier one, so the job would fail after a requeue; %s", twinHint)

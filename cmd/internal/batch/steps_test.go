@@ -3,6 +3,7 @@ package batch
 import (
 	"io"
 	"os"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -92,5 +93,21 @@ func TestSteps_ThatAreNeverContinuedEndTheJob(t *testing.T) {
 		if _, err := callStep(t, restarts, "solve "+date, step{Paused: true}); (err != nil) != (restarts == 3) {
 			t.Errorf("%s: %v", date, err)
 		}
+	}
+}
+
+func TestSteps_ThatNameAnotherTurnDoNotContinueAnUnfinishedOne(t *testing.T) {
+	t.Chdir(t.TempDir())
+	t.Setenv(order.Variable, "1")
+	first, err := callStep(t, 0, "solve", step{Paused: true})
+	must(t, err)
+	t.Setenv(order.Variable, "2")
+	var notices strings.Builder
+	r := attemptOf(t, "7", 1, io.Discard)
+	r.env.Stderr, r.script.Command = &notices, []string{"solve"}
+	r.steps = &steps{batchScript: batchScript{dir: ".", restarts: 1}}
+	second, err := r.enterStep(t.Context())
+	if err != nil || second.Key == first.Key || !strings.Contains(notices.String(), "--key "+first.Key) {
+		t.Errorf("the turns have the keys %s and %s, %v; the job says %q", first.Key, second.Key, err, &notices)
 	}
 }

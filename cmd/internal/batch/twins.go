@@ -29,13 +29,12 @@ func (s *steps) doubt(c signature, at int, varies []string) error {
 	if !e.Ended || s.order.Kind == order.Fixed {
 		return nil
 	}
-	isDue := func(l step) bool { return !l.Ended && l.Attempt != s.restarts }
 	hasTwin := slices.ContainsFunc(s.all[at+1:], func(l step) bool {
 		return l.What == e.What && l.distance(c, varies) <= e.distance(c, varies)
 	})
 	// A script does not skip an unfinished step. Behind that, the call may be one that no attempt has made yet.
 	isNamed := s.order.Kind == order.Distinct || len(varies) > 0 && e.distance(c, varies) == 0
-	due := slices.IndexFunc(s.all[at+1:], isDue)
+	due := slices.IndexFunc(s.all[at+1:], s.isDue)
 	if !hasTwin && (due >= 0 || isNamed) {
 		return nil
 	}
