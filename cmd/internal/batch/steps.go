@@ -63,9 +63,10 @@ func (s signature) mayBecome(c signature) bool {
 type step struct {
 	signature
 	Key     string `json:"key"`
-	Script  string `json:"script"`  // see batchScript.process
-	Attempt int    `json:"attempt"` // the last in which the script has come to it
-	Paused  bool   `json:"paused"`  // in that attempt
+	Script  string `json:"script"`   // see batchScript.process
+	AddedBy string `json:"added_by"` // the first Script that has come to it
+	Attempt int    `json:"attempt"`  // the last in which the script has come to it
+	Paused  bool   `json:"paused"`   // in that attempt
 	Ended   bool   `json:"ended"`
 	Status  int    `json:"status"`
 	Input   int64  `json:"input_bytes"` // that it has read from a pipe
@@ -129,6 +130,13 @@ func (s *steps) find(c signature) (at int, varies []string) {
 // isDue reports whether an earlier attempt has left a step unfinished, and this one has not come to it.
 func (s *steps) isDue(e step) bool { return !e.Ended && e.Attempt != s.restarts }
 
+// isOvertaken reports whether a later attempt uses the list, as after Slurm has lost the node of this one. To a first
+// attempt that has added nothing, the list is that of an earlier job with its ID.
+func (s *steps) isOvertaken() bool {
+	return slices.ContainsFunc(s.all, func(e step) bool { return e.Attempt > s.restarts }) &&
+		(s.restarts > 0 || s.process != "" && s.all[0].AddedBy == s.process)
+}
+
 // isFutile reports whether the latest attempts have each saved a step that no later one has continued.
 func (s *steps) isFutile() bool {
 	for back := 1; back <= maxAbandoned; back++ {
@@ -179,7 +187,7 @@ func (s *steps) enter(c signature, salt string) (step, error) {
 		for n := 1; slices.ContainsFunc(s.all, func(e step) bool { return e.Key == own }); n++ {
 			own = api.JobKey(fmt.Sprintf("%s#%s#%d%s", c.Given, c.What[:6], n, salt))
 		}
-		s.at, s.all = len(s.all), append(s.all, step{Key: own})
+		s.at, s.all = len(s.all), append(s.all, step{Key: own, AddedBy: s.process})
 	}
 	e := &s.all[s.at]
 	e.signature, e.Script, e.Attempt, e.Paused = c, s.process, s.restarts, false
@@ -280,6 +288,9 @@ func (r *runner) enterStep(ctx context.Context) (step, error) {
 	}
 	if err := s.open(prefix + r.id); err != nil {
 		return step{}, fault.Wrap(fault.ClassOf(err), err, "read the steps of the job")
+	}
+	if s.isOvertaken() {
+		return step{}, fault.New(fault.Denied, "a later attempt has taken over the job, so this command does not begin")
 	}
 	foreign := func(e step) bool { return e.Attempt > 0 || e.Script != "" && s.process != "" && e.Script != s.process }
 	if s.restarts == 0 && slices.ContainsFunc(s.all, foreign) || s.isSpent() { // the first: an earlier job had this ID

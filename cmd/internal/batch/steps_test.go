@@ -111,3 +111,24 @@ func TestSteps_ThatNameAnotherTurnDoNotContinueAnUnfinishedOne(t *testing.T) {
 		t.Errorf("the turns have the keys %s and %s, %v; the job says %q", first.Key, second.Key, err, &notices)
 	}
 }
+
+// Slurm may requeue a job whose node it cannot reach, while the script there runs on.
+func TestSteps_OfADeposedAttemptLeaveTheListAlone(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, c := range []struct {
+		restarts             int
+		process, command     string
+		refused, takesTheKey bool
+	}{
+		{0, "100", "a", false, true}, {1, "200", "a", false, true}, {0, "100", "b", true, false},
+		{2, "300", "a", false, true}, {1, "200", "b", true, false}, {2, "300", "b", false, false},
+		{0, "400", "b", false, true}, // a new job with this ID
+	} {
+		r := attemptOf(t, "7", c.restarts, io.Discard)
+		r.script.Command = []string{c.command}
+		r.steps = &steps{batchScript: batchScript{dir: ".", restarts: c.restarts, process: c.process}}
+		if e, err := r.enterStep(t.Context()); (err != nil) != c.refused || (e.Key == "sim") != c.takesTheKey {
+			t.Errorf("%+v: the key is %q, %v", c, e.Key, err)
+		}
+	}
+}
