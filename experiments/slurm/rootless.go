@@ -89,7 +89,8 @@ func longSuspension(t *trial) {
 	t.require(!strings.Contains(j.output(), "restarted"), "the job was restarted")
 }
 
-// movedJob: a second job continues the key of the first, and the node that had its second guest now leads.
+// movedJob: a second job continues the key of the first, and the node that had its second guest now leads. Its
+// specification has other work, of which it must warn.
 func movedJob(t *trial) {
 	w := work{steps: 24}
 	first := t.submit(site.Bob, w, "--nodelist=n1,n2", "--", "--key=moved", "--at-walltime=end").working()
@@ -97,9 +98,11 @@ func movedJob(t *trial) {
 	t.run(site.Head, site.Bob, "scancel", "--signal=USR1", first.id)
 	first.ends("FAILED", exitPaused)
 	t.require(len(t.keyDirs(site.Bob, "moved")) == 1, "the checkpoints are not in the user's home")
+	w.end = exitWith(5)
 	later := t.submit(site.Bob, w, "--nodelist=n2,n3", "--", "--key=moved")
 	later.resumes(kept, func() {})
 	later.succeedsAlone("moved")
+	later.wantText("the changes to cmdline have no effect")
 }
 
 // unshared: each node has its own /tmp.

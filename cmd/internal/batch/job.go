@@ -102,15 +102,24 @@ node of the job, as its user or as root.`,
 	return o.Reads(c)
 }
 
-func checkpointOwn(ctx context.Context, o *verb.Operator, conn *remote.Conn) error {
+// ownCluster returns the cluster of the job whose certificate conn has.
+func ownCluster(ctx context.Context, conn *remote.Conn) (*api.Cluster, error) {
 	own, err := conn.ListClusters(ctx, &api.ListClustersRequest{})
+	if err != nil {
+		return nil, err
+	}
+	if len(own.GetClusters()) == 0 {
+		return nil, fault.New(fault.NotFound, "the job has no cluster")
+	}
+	return own.Clusters[0], nil
+}
+
+func checkpointOwn(ctx context.Context, o *verb.Operator, conn *remote.Conn) error {
+	own, err := ownCluster(ctx, conn)
 	if err != nil {
 		return err
 	}
-	if len(own.GetClusters()) == 0 {
-		return fault.New(fault.NotFound, "the job has no cluster")
-	}
-	req := &api.CheckpointRequest{Cluster: own.Clusters[0].GetName()}
+	req := &api.CheckpointRequest{Cluster: own.GetName()}
 	result, err := remote.Request(conn.TakeCheckpoint, req).Await(ctx, nil)
 	if err != nil {
 		return err

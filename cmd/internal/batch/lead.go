@@ -120,11 +120,17 @@ func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, err
 		}()
 	}
 	target := remote.JobTarget(held.job)
+	began := func(restarted bool) error {
+		if restarted && r.containers == nil {
+			r.compareSpec(ctx, target)
+		}
+		return r.began(restarted)
+	}
 	cfg := attempt.Config{
 		Dial:    func(ctx context.Context) (attempt.Conn, error) { return remote.Dial(ctx, target) },
 		Request: &r.request, End: r.end, Warnings: warnings,
 		Margin: r.margin, Stay: r.atWalltime == atIgnore, Patience: r.patience, Poll: 2 * time.Second,
-		Requeued: r.requeued, Began: r.began, Missed: r.noteGap, Recall: r.recallProgress, Note: r.noteProgress,
+		Requeued: r.requeued, Began: began, Missed: r.noteGap, Recall: r.recallProgress, Note: r.noteProgress,
 		Console: consoles{r}, RawConsole: r.rawConsole, Notice: r.env.Notice,
 		Hurry: r.to.beginHurry,
 	}
