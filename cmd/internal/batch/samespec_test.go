@@ -25,7 +25,8 @@ guests:
 		want     []string
 	}{
 		{"10m", "20m", nil}, {"/k", "/k2", []string{"kernel"}}, {"/i", "/i2", []string{"initrd"}},
-		{"n=100", "n=200", []string{"cmdline"}}, {"debian", "rocky", []string{"disks"}}, {"alice", "bob", []string{"cloud_init"}},
+		{"n=100", "n=200", []string{"cmdline"}}, {"debian", "rocky", []string{"disks"}},
+		{"alice", "bob", []string{"cloud_init"}},
 	} {
 		if got := bootChanges(read(strings.Replace(saved, c.from, c.to, 1)), read(saved)); !slices.Equal(got, c.want) {
 			t.Errorf("%s instead of %s changes %q, want %q", c.to, c.from, got, c.want)
