@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"fermata/cmd/internal/container"
 	"fermata/cmd/internal/remote"
 	"fermata/cmd/internal/results"
 	"fermata/coordinator/spec"
@@ -15,16 +16,19 @@ import (
 // guests that continue ignore that.
 
 // compareBudget bounds the question for the saved specification, while the guests already run.
-const compareBudget = 10 * time.Second
+const compareBudget = 5 * time.Second
 
-// compareSpec warns if the guests that the job has restarted were booted with other things than it names. Jobs with
-// containers have noteContainers for that.
+// compareSpec warns if the guests that the job has restarted were booted with other things than it names. For
+// containers, noteContainers does that.
 func (r *runner) compareSpec(ctx context.Context, target remote.Target) {
 	ctx, cancel := context.WithTimeout(ctx, compareBudget)
 	defer cancel()
 	var saved *spec.Spec
 	now, _, err := spec.Sent(r.request.GetSpecYaml())
 	if err == nil {
+		if now.Guests = slices.DeleteFunc(now.Guests, container.IsResolved); len(now.Guests) == 0 {
+			return
+		}
 		saved, err = savedSpec(ctx, target)
 	}
 	if err != nil {
