@@ -75,9 +75,9 @@ func (r *runner) runInSlurm(c *cobra.Command, group int) (err error) {
 		}()
 	}
 	r.to, r.preempted = destinationsOf(r.env.Stdout, r.env.Stderr, script.Launched), job.Preempted
-	r.steps, r.script.Rerun = stepsOf(job, script), rerunOf(script)
+	r.script.Rerun = rerunOf(script)
 	r.requeue = func(ctx context.Context) error { return r.patiently(ctx, job.Requeue) }
-	comment, unknown := r.commentOf(c.Context(), job)
+	comment, unknown := r.askAbout(c.Context(), &job)
 	if err := takeOptions(c, r.env, comment); err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (r *runner) runInSlurm(c *cobra.Command, group int) (err error) {
 	r.request.Fresh = r.request.FreshOnce && job.Restarts == 0
 	r.id, r.key, r.request.Nodes = job.ID, cmp.Or(r.request.Key, job.ID), uint32(max(job.Nodes, 1))
 	r.request.Origin, r.launcher, r.end, r.requeued = job.Origin, job.Launcher(), job.End, job.Restarts > 0
-	r.restarts, r.suspended = job.Restarts, slurm.Suspended
+	r.steps, r.restarts, r.suspended = stepsOf(job, script), job.Restarts, slurm.Suspended
 	r.allocation = func() allocation.Job { return r.grantOf(c.Context(), job) }
 	return r.run(c.Context())
 }
@@ -130,10 +130,12 @@ func (r *runner) patiently(ctx context.Context, command func(context.Context) er
 	return slurm.Patiently(ctx, r.patience, func(err error) { r.env.Notice("%v; trying again", err) }, command)
 }
 
-// commentOf returns the options in the comment of a job.
-func (r *runner) commentOf(ctx context.Context, job slurm.Job) (options map[string]string, err error) {
+// askAbout returns the options in the comment of a job, and corrects its count of restarts.
+func (r *runner) askAbout(ctx context.Context, job *slurm.Job) (options map[string]string, err error) {
 	err = r.patiently(ctx, func(ctx context.Context) (err error) {
-		options, err = job.CommentOptions(ctx)
+		if options, err = job.CommentOptions(ctx); err == nil {
+			job.Restarts, err = job.OwnRestarts(ctx)
+		}
 		return err
 	})
 	return options, err

@@ -290,7 +290,9 @@ func (r *runner) enterStep(ctx context.Context) (step, error) {
 		return step{}, fault.Wrap(fault.ClassOf(err), err, "read the steps of the job")
 	}
 	if s.isOvertaken() {
-		return step{}, fault.New(fault.Denied, "a later attempt has taken over the job, so this command does not begin")
+		return step{}, fault.WithHint(
+			fault.New(fault.Denied, "a later attempt has taken over the job, so this command does not begin"),
+			"if an earlier job has had this ID instead, remove "+s.notes.Path(""))
 	}
 	foreign := func(e step) bool { return e.Attempt > 0 || e.Script != "" && s.process != "" && e.Script != s.process }
 	if s.restarts == 0 && slices.ContainsFunc(s.all, foreign) || s.isSpent() { // the first: an earlier job had this ID

@@ -40,6 +40,21 @@ func isBatchTask(pid string) bool {
 	return err == nil && parent != "" && bytes.Contains(title, []byte(".batch]"))
 }
 
+// OwnRestarts returns Restarts, or 0 if the job has only inherited that count. Slurm sets no variable in a first
+// attempt, so that keeps the one of a job that has submitted it. Otherwise the variable is right, whereas Slurm may
+// already count a later attempt.
+func (j Job) OwnRestarts(ctx context.Context) (int, error) {
+	if j.Restarts == 0 {
+		return 0, nil
+	}
+	out, err := run(ctx, "squeue", "--noheader", "--jobs", j.ref, "--Format", "RestartCnt")
+	first, _, _ := strings.Cut(out, "\n")
+	if count, unknown := strconv.Atoi(strings.TrimSpace(first)); unknown == nil && count == 0 {
+		return 0, nil
+	}
+	return j.Restarts, err
+}
+
 // Preempted reports whether Slurm has chosen the job for preemption. Without an answer, it has not.
 func (j Job) Preempted(ctx context.Context) bool {
 	out, _ := run(ctx, "squeue", "--noheader", "--jobs", j.ref, "--Format", "PreemptTime")
