@@ -47,9 +47,8 @@ func (j Job) OwnRestarts(ctx context.Context) (int, error) {
 	if j.Restarts == 0 {
 		return 0, nil
 	}
-	out, err := run(ctx, "squeue", "--noheader", "--jobs", j.ref, "--Format", "RestartCnt")
-	first, _, _ := strings.Cut(out, "\n")
-	if count, unknown := strconv.Atoi(strings.TrimSpace(first)); unknown == nil && count == 0 {
+	count, known, err := j.number(ctx, "RestartCnt")
+	if known && count == 0 {
 		return 0, nil
 	}
 	return j.Restarts, err
@@ -57,10 +56,8 @@ func (j Job) OwnRestarts(ctx context.Context) (int, error) {
 
 // Preempted reports whether Slurm has chosen the job for preemption. Without an answer, it has not.
 func (j Job) Preempted(ctx context.Context) bool {
-	out, _ := run(ctx, "squeue", "--noheader", "--jobs", j.ref, "--Format", "PreemptTime")
-	first, _, _ := strings.Cut(out, "\n")
-	seconds, err := strconv.ParseInt(strings.TrimSpace(first), 10, 64)
-	return err == nil && seconds > 0
+	seconds, known, _ := j.number(ctx, "PreemptTime")
+	return known && seconds > 0
 }
 
 // OwnJobs returns the IDs of all jobs of this user that Slurm still knows, and so could requeue.

@@ -93,9 +93,21 @@ func run(ctx context.Context, name string, args ...string) (string, error) {
 	return strings.TrimSpace(string(out)), nil
 }
 
-// field returns what squeue(1) prints about the job for a format. Of several components, it takes the first.
+// field returns what squeue(1) prints about the job for a format.
 func (j Job) field(ctx context.Context, format string) (string, error) {
-	out, err := run(ctx, "squeue", "--noheader", "--jobs", j.ref, "--format", format)
+	return j.row(ctx, "--format", format)
+}
+
+// number returns a field that only --Format has, if it is a number.
+func (j Job) number(ctx context.Context, name string) (n int64, known bool, err error) {
+	row, err := j.row(ctx, "--Format", name)
+	n, malformed := strconv.ParseInt(strings.TrimSpace(row), 10, 64)
+	return n, malformed == nil, err
+}
+
+// row returns the line of the job in squeue(1). Of several components, it takes the first.
+func (j Job) row(ctx context.Context, option, format string) (string, error) {
+	out, err := run(ctx, "squeue", "--noheader", "--jobs", j.ref, option, format)
 	first, _, _ := strings.Cut(out, "\n")
 	return first, err
 }
