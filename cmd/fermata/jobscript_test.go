@@ -123,6 +123,16 @@ func TestSlurmRun_IsRequeuedIfItCannotReadItsComment(t *testing.T) {
 	}
 }
 
+// A site's wrapper that adds --format makes squeue refuse --Format.
+func TestSlurmRun_ContinuesIfSqueueDoesNotCountRestarts(t *testing.T) {
+	const wrapper = `case "$*" in *--Format*) echo "-O (--Format) is incompatible with -o (--format)" >&2; exit 1; esac`
+	h := newJobHost(t, "17", map[string]string{"squeue": wrapper, "scontrol": "", "srun": "exit 1"})
+	_, notices := h.run(slurmScript+" --patience 1s", "SLURM_JOB_ID=17", "SLURM_RESTART_COUNT=1")
+	if len(h.calls("srun")) == 0 {
+		t.Errorf("the job has not turned to its nodes:\n%s", notices)
+	}
+}
+
 // Slurm signals the processes of a job some time after its requeue, and one after the other.
 func TestSlurmRun_EndsAfterItsScript(t *testing.T) {
 	const signals = `(sleep 0.2; kill -TERM $PPID; sleep 0.2; kill -TERM $SLURM_TASK_PID) >/dev/null 2>&1 &`
