@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/batch/order"
 	"fermata/cmd/internal/jobstate"
 	"fermata/cmd/internal/private"
 	"fermata/cmd/internal/remote"
@@ -52,8 +53,8 @@ func (r *runner) runLocally(c *cobra.Command, o otherSystem) error {
 	return r.run(c.Context())
 }
 
-// keyOfCommand returns a key that stands for the command line and its directory. It leaves out the flags that only say
-// how the command is to be run, so that a run which adds one does not begin anew.
+// keyOfCommand returns a key that stands for the command line, its directory and its turn in a loop. It leaves out the
+// flags that only say how the command is to be run, so that a run which adds one does not begin anew.
 func (r *runner) keyOfCommand() string {
 	dir, _ := os.Getwd() // the job fails later
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
@@ -64,8 +65,8 @@ func (r *runner) keyOfCommand() string {
 		input = fileOf("0")
 	}
 	s := &r.script
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q %q %q",
-		dir, s.container.Image, s.container.App, s.Command, s.binds, r.apptainer.words(), input))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q %q %q %q", dir, s.container.Image, s.container.App,
+		s.Command, s.binds, r.apptainer.words(), input, r.env.Getenv(order.Variable)))
 	program := remote.JobID(fmt.Sprintf("%.20s", path.Base(s.Command[0])))
 	return strings.TrimLeft(fmt.Sprintf("%s-%x", program, sum[:6]), "-")
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"fermata/cmd/internal/batch/order"
 	"fermata/cmd/internal/jobstate"
 	"fermata/cmd/internal/results"
 	"fermata/cmd/internal/share"
@@ -92,6 +93,7 @@ func (r *runner) given(files given) given {
 			g[name] = digestOfFile(path)
 		}
 	}
+	g["$"+order.Variable] = fmt.Sprintf("%+q", r.env.Getenv(order.Variable)) // guests do not inherit it
 	g["the image"] = fmt.Sprintf("%+q", r.containers.now.images())
 	g["the standard input"], _ = s.Stdin.Digest() // then it differs
 	maps.DeleteFunc(g, func(_, digest string) bool { return digest == "" })
