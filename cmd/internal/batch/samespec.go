@@ -56,13 +56,12 @@ func bootChanges(now, saved *spec.Spec) (keys []string) {
 	for _, g := range saved.Guests {
 		was[g.Name] = g
 	}
-	sameBase := func(a, b spec.Disk) bool { return a.Image == b.Image && a.Path == b.Path }
 	for _, is := range now.Guests {
 		held := was[is.Name]
 		for key, same := range map[string]bool{
 			"kernel": is.Kernel == held.Kernel, "initrd": is.Initrd == held.Initrd, "cmdline": is.Cmdline == held.Cmdline,
 			"cloud_init": reflect.DeepEqual(is.CloudInit, held.CloudInit),
-			"disks":      slices.EqualFunc(is.Disks, held.Disks, sameBase),
+			"disks":      slices.Equal(is.Disks, held.Disks),
 		} {
 			if !same {
 				keys = append(keys, key)
