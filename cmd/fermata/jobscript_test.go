@@ -133,6 +133,17 @@ func TestSlurmRun_ContinuesIfSqueueDoesNotCountRestarts(t *testing.T) {
 	}
 }
 
+// Otherwise two commands of one attempt can disagree on its number, and the second takes the result of the first.
+func TestSlurmRun_AsksAgainForTheCountOfRestarts(t *testing.T) {
+	const busy = `case "$*" in *RestartCnt*) [ -e asked ] && exec echo 0
+: >asked; echo "Socket timed out" >&2; exit 1; esac`
+	h := newJobHost(t, "17", map[string]string{"squeue": busy, "scontrol": "", "srun": "exit 1"})
+	_, notices := h.run(slurmScript, "SLURM_JOB_ID=17", "SLURM_RESTART_COUNT=1")
+	if calls := strings.Join(h.calls("squeue"), ""); strings.Count(calls, "RestartCnt") != 2 {
+		t.Errorf("the job has asked squeue:\n%s\n%s", calls, notices)
+	}
+}
+
 // Slurm signals the processes of a job some time after its requeue, and one after the other.
 func TestSlurmRun_EndsAfterItsScript(t *testing.T) {
 	const signals = `(sleep 0.2; kill -TERM $PPID; sleep 0.2; kill -TERM $SLURM_TASK_PID) >/dev/null 2>&1 &`

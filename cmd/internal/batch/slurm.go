@@ -134,7 +134,7 @@ func (r *runner) patiently(ctx context.Context, command func(context.Context) er
 func (r *runner) askAbout(ctx context.Context, job *slurm.Job) (options map[string]string, err error) {
 	err = r.patiently(ctx, func(ctx context.Context) (err error) {
 		if options, err = job.CommentOptions(ctx); err == nil {
-			job.Restarts = job.OwnRestarts(ctx)
+			job.Restarts, err = job.OwnRestarts(ctx)
 		}
 		return err
 	})

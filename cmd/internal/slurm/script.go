@@ -42,20 +42,21 @@ func isBatchTask(pid string) bool {
 
 // OwnRestarts returns Restarts, or 0 if the job has only inherited that count. Slurm sets no variable in a first
 // attempt, so that keeps the one of a job that has submitted it. Otherwise the variable is right, whereas Slurm may
-// already count a later attempt. Without an answer, the variable holds.
-func (j Job) OwnRestarts(ctx context.Context) int {
+// already count a later attempt. The variable also holds where squeue does not tell the count.
+func (j Job) OwnRestarts(ctx context.Context) (int, error) {
 	if j.Restarts == 0 {
-		return 0
+		return 0, nil
 	}
-	if count, known := j.number(ctx, "RestartCnt"); known && count == 0 {
-		return 0
+	count, known, err := j.number(ctx, "RestartCnt")
+	if known && count == 0 {
+		return 0, nil
 	}
-	return j.Restarts
+	return j.Restarts, err
 }
 
 // Preempted reports whether Slurm has chosen the job for preemption. Without an answer, it has not.
 func (j Job) Preempted(ctx context.Context) bool {
-	seconds, known := j.number(ctx, "PreemptTime")
+	seconds, known, _ := j.number(ctx, "PreemptTime")
 	return known && seconds > 0
 }
 

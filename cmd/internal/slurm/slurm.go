@@ -98,11 +98,16 @@ func (j Job) field(ctx context.Context, format string) (string, error) {
 	return j.row(ctx, "--format", format)
 }
 
-// number returns a field that only --Format has, if it is a number. A site's wrapper of squeue may refuse that option.
-func (j Job) number(ctx context.Context, name string) (n int64, known bool) {
-	row, _ := j.row(ctx, "--Format", name) // then it is empty
-	n, err := strconv.ParseInt(strings.TrimSpace(row), 10, 64)
-	return n, err == nil
+// number returns a field that only --Format has, if it is a number. It is not known, and that is no error, if squeue
+// complains of the option, as it does behind a site's wrapper that adds --format.
+func (j Job) number(ctx context.Context, name string) (n int64, known bool, err error) {
+	const option = "--Format"
+	row, err := j.row(ctx, option, name)
+	if err != nil && !strings.Contains(err.Error(), option) {
+		return 0, false, err
+	}
+	n, malformed := strconv.ParseInt(strings.TrimSpace(row), 10, 64)
+	return n, malformed == nil, nil
 }
 
 // row returns the line of the job in squeue(1). Of several components, it takes the first.
