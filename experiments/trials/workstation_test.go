@@ -247,6 +247,19 @@ func TestLong_Workstation_MeetsTrouble(t *testing.T) {
 	w.wantLog("begun\nbegun\nended\nbegun\nended\n")
 }
 
+// It takes about 1 minute.
+func TestLong_Workstation_KeepsTurnsApart(t *testing.T) {
+	w := newWorkstation(t, 61744)
+	keyed := append([]string{"--key=sim"}, emulated...)
+	w.variable = "FERMATA_STEP=2"
+	w.begin(keyed...).prints("begun\n").gets(syscall.SIGINT).ends(paused, "took ")
+	w.openGate()
+	w.variable = "FERMATA_STEP=1"
+	w.begin(keyed...).ends(fault.Mismatch.ExitCode(), `^fermata: [^\n]*FERMATA_STEP was "2"`)
+	w.variable = "FERMATA_STEP=2"
+	w.begin(keyed...).ends(3, `(?s)restarted.*\nended\n`)
+}
+
 // signal sends a signal to the process of the user whose command line has a text.
 func (w workstation) signal(text string, signal syscall.Signal) {
 	for _, pid := range w.processes() {

@@ -44,7 +44,7 @@ func (r *runner) began(restarted bool) error {
 	}
 	check := r.mayBoot
 	if restarted {
-		check = r.compareLocal
+		check = r.mayContinue
 	}
 	if err := check(); err != nil {
 		return err

@@ -20,8 +20,8 @@ import (
 
 // runPrivately leads and concludes an attempt with the job's own daemons.
 func (r *runner) runPrivately(ctx context.Context) error {
-	if r.own.place.Saved && !r.own.keyGiven { // before a restart makes it look as if the command went on
-		if err := r.compareLocal(); err != nil {
+	if r.own.place.Saved { // before a restart makes it look as if the command went on
+		if _, err := r.compareLocal(); err != nil {
 			return err
 		}
 	}

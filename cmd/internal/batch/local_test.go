@@ -19,8 +19,8 @@ func TestLocalRun_TellsTheTurnsOfALoopApart(t *testing.T) {
 	if a, b, c := first.keyOfCommand(), again.keyOfCommand(), second.keyOfCommand(); a != b || a == c {
 		t.Errorf("the first turn has the keys %s and %s, and the second %s", a, b, c)
 	}
-	const name = "$" + order.Variable
-	if a, b, c := first.given(nil)[name], again.given(nil)[name], second.given(nil)[name]; a != b || a == c {
+	a, b, c := first.given(nil)[turnGiven], again.given(nil)[turnGiven], second.given(nil)[turnGiven]
+	if a != b || a == c {
 		t.Errorf("the first turn is noted as %q and %q, and the second as %q", a, b, c)
 	}
 }

@@ -26,6 +26,9 @@ const givenNote = "given.json"
 // given has digests of the things that a command depends on, by their names in a message.
 type given map[string]string
 
+// turnGiven is the entry that names the turn of a loop.
+const turnGiven = "$" + order.Variable
+
 // ofTerminal are the variables that differ between two terminals or logins.
 var ofTerminal = surroundings.Names{
 	"TERM*", "COLORTERM", "COLORFGBG", "LS_COLORS", "COLUMNS", "LINES", "WINDOW*", "STY", "TMUX*", "ZELLIJ*", "SSH_*",
@@ -93,7 +96,9 @@ func (r *runner) given(files given) given {
 			g[name] = digestOfFile(path)
 		}
 	}
-	g["$"+order.Variable] = fmt.Sprintf("%+q", r.env.Getenv(order.Variable)) // guests do not inherit it
+	if turn := r.env.Getenv(order.Variable); turn != "" { // guests do not inherit it
+		g[turnGiven] = fmt.Sprintf("%+q", turn)
+	}
 	g["the image"] = fmt.Sprintf("%+q", r.containers.now.images())
 	g["the standard input"], _ = s.Stdin.Digest() // then it differs
 	maps.DeleteFunc(g, func(_, digest string) bool { return digest == "" })
@@ -110,24 +115,37 @@ func (r *runner) noteLocal(restarted bool) {
 	}
 }
 
-// compareLocal refuses to continue a command that was given other things, unless the user has named its key.
-func (r *runner) compareLocal() error {
+// compareLocal refuses to continue a command that was given other things. If the user has named its key, it refuses only
+// another turn of a loop, and otherwise returns what has changed.
+func (r *runner) compareLocal() (changed string, err error) {
 	before, err := jobstate.Load[given](r.notes, givenNote)
 	if !r.local || r.script.Abandon || err != nil {
-		return nil
+		return "", nil
 	}
 	now := r.given(before)
+	if was, is := before[turnGiven], now[turnGiven]; was != "" && is != "" && was != is {
+		return "", fault.WithHint(
+			fault.New(fault.Mismatch, "the key belongs to a saved command whose %s was %s, not %s", order.Variable, was, is),
+			"let the loop skip the turns that have finished, or give each turn its own --key")
+	}
 	names := slices.Concat(slices.Collect(maps.Keys(before)), slices.Collect(maps.Keys(now)))
 	names = slices.DeleteFunc(names, func(name string) bool { return before[name] == now[name] })
 	if len(names) == 0 {
-		return nil
+		return "", nil
 	}
-	changed := results.Names(names)
-	if r.own.keyGiven {
-		r.env.Notice("the saved command goes on with what it has read of these, which have changed since: %s", changed)
-		return nil
+	if changed = results.Names(names); r.own.keyGiven {
+		return changed, nil
 	}
-	return fault.WithHint(
+	return "", fault.WithHint(
 		fault.New(fault.Mismatch, "this command has been saved, but these have changed since: %s", changed),
 		"add --fresh to begin anew, or --key "+r.key+" to continue it as it was")
+}
+
+// mayContinue is called when saved guests run again.
+func (r *runner) mayContinue() error {
+	changed, err := r.compareLocal()
+	if changed != "" {
+		r.env.Notice("the saved command goes on with what it has read of these, which have changed since: %s", changed)
+	}
+	return err
 }
