@@ -115,8 +115,8 @@ func (r *runner) noteLocal(restarted bool) {
 	}
 }
 
-// compareLocal refuses to continue a command that was given other things. If the user has named its key, it refuses only
-// another turn of a loop, and otherwise returns what has changed.
+// compareLocal refuses to continue a command that was given other things. If the user has named its key, it refuses
+// only another turn of a loop, and otherwise returns what has changed.
 func (r *runner) compareLocal() (changed string, err error) {
 	before, err := jobstate.Load[given](r.notes, givenNote)
 	if !r.local || r.script.Abandon || err != nil {
