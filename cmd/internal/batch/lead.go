@@ -122,6 +122,7 @@ func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, err
 	target := remote.JobTarget(held.job)
 	began := func(restarted bool) error {
 		if restarted {
+			r.script.Resumed = time.Now()
 			r.compareSpec(ctx, target)
 		}
 		return r.began(restarted)

@@ -81,6 +81,7 @@ type Job struct {
 	Rerun    rerun.Period  // likewise
 	Notes    *jobstate.Dir // the same for all attempts
 	Requeued bool          // an earlier attempt may have shown output, even if the guests have booted afresh
+	Resumed  time.Time     // when this attempt has learnt that its guests run; zero: just now
 
 	Stdin          *Input
 	SamePipe       bool                   // a Requeued command is continued only with the content that its pipe has had
@@ -132,13 +133,13 @@ type run struct {
 	mirrored string      // what the user has last been told of the files so far; only a refresh of Previews uses it
 }
 
-// restartToRun is about the most time between the restart of the guests and the call of Run.
-const restartToRun = time.Second
+// restartToAnswer is about the most time for which guests run before the attempt learns of it.
+const restartToAnswer = time.Second
 
 // Run leads the command to its end, and returns its exit status. It keeps trying while the guests cannot be reached.
 // If ctx ends first, the command runs on, and another call continues.
 func (j Job) Run(ctx context.Context, c Cluster) (status int, err error) {
-	r := &run{Job: j, cluster: c, runSince: time.Now().Add(-restartToRun)}
+	r := &run{Job: j, cluster: c, runSince: cmp.Or(j.Resumed, time.Now()).Add(-restartToAnswer)}
 	r.token, r.fingerprint = rand.Text()[:10], sync.OnceValue(j.fingerprint)
 	said := ""
 	err = wait.Until(ctx, j.Poll, func() (bool, error) {

@@ -15,6 +15,7 @@ import (
 
 	"fermata/cmd/internal/access"
 	"fermata/cmd/internal/jobstate"
+	"fermata/cmd/internal/results/guestclock"
 	"fermata/cmd/internal/results"
 	"fermata/cmd/internal/shell/shelltest"
 	"fermata/cmd/internal/transcript"
@@ -247,6 +248,23 @@ func TestRun_GoesOnInTheNextAttempt(t *testing.T) {
 	r.finish(0, "one\ntwo\n")
 	r.guests, r.Requeued = &homes{dir: t.TempDir()}, false // another job with this key
 	r.finish(0, "one\ntwo\none\ntwo\n")
+}
+
+// A busy Slurm or file system can hold an attempt up, while its guests already write files.
+func TestRun_DatesResultsFromTheRestartOn(t *testing.T) {
+	now := time.Now()
+	written := now.Add(-time.Minute).Truncate(time.Second)
+	r := newRig(t, fmt.Sprintf("echo one; %s; touch -d @%d result", waitsForGo, written.Unix()))
+	r.interrupt("one\n")
+	r.write(r.ofGuest("g1/"+clockFile), guestclock.Line(now.Add(-10*time.Minute), now.Add(-30*time.Minute)))
+	r.write(r.ofGuest("g1/go"), "")
+	r.Requeued, r.Resumed = true, now.Add(-2*time.Minute)
+	r.finish(0, "one\n")
+	info, err := os.Stat(r.onHost("result"))
+	must(t, err)
+	if off := info.ModTime().Sub(written); off.Abs() > 5*time.Minute {
+		t.Errorf("the time of the result is off by %s", off)
+	}
 }
 
 func TestRun_NoticesThatTheScriptHasVanished(t *testing.T) {
