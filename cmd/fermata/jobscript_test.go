@@ -144,6 +144,16 @@ func TestSlurmRun_AsksAgainForTheCountOfRestarts(t *testing.T) {
 	}
 }
 
+// A requeue would meet the same squeue, for ever.
+func TestSlurmRun_FailsIfSqueueNeverCountsRestarts(t *testing.T) {
+	const wrapper = `case "$*" in *RestartCnt*) echo "unsupported option" >&2; exit 1; esac`
+	h := newJobHost(t, "17", map[string]string{"squeue": wrapper, "scontrol": "", "srun": ""})
+	status, notices := h.run(slurmScript+" --patience 1s", "SLURM_JOB_ID=17", "SLURM_RESTART_COUNT=1")
+	if status == 0 || len(h.calls("scontrol")) > 0 || !strings.Contains(notices, "Slurm's own squeue") {
+		t.Errorf("status %d, scontrol %q\n%s", status, h.calls("scontrol"), notices)
+	}
+}
+
 // Slurm signals the processes of a job some time after its requeue, and one after the other.
 func TestSlurmRun_EndsAfterItsScript(t *testing.T) {
 	const signals = `(sleep 0.2; kill -TERM $PPID; sleep 0.2; kill -TERM $SLURM_TASK_PID) >/dev/null 2>&1 &`

@@ -77,7 +77,7 @@ func (r *runner) runInSlurm(c *cobra.Command, group int) (err error) {
 	r.to, r.preempted = destinationsOf(r.env.Stdout, r.env.Stderr, script.Launched), job.Preempted
 	r.script.Rerun = rerunOf(script)
 	r.requeue = func(ctx context.Context) error { return r.patiently(ctx, job.Requeue) }
-	comment, unknown := r.askAbout(c.Context(), &job)
+	comment, unknown := r.commentOf(c.Context(), job)
 	if err := takeOptions(c, r.env, comment); err != nil {
 		return err
 	}
@@ -88,6 +88,9 @@ func (r *runner) runInSlurm(c *cobra.Command, group int) (err error) {
 		}
 		r.env.Notice("%v", unknown)
 		return r.pause(c.Context())
+	}
+	if job.Restarts, err = r.restartsOf(c.Context(), job); err != nil {
+		return err
 	}
 	if r.request.Key != "" && job.Task != "" {
 		r.request.Key += "-" + job.Task
@@ -130,15 +133,27 @@ func (r *runner) patiently(ctx context.Context, command func(context.Context) er
 	return slurm.Patiently(ctx, r.patience, func(err error) { r.env.Notice("%v; trying again", err) }, command)
 }
 
-// askAbout returns the options in the comment of a job, and corrects its count of restarts.
-func (r *runner) askAbout(ctx context.Context, job *slurm.Job) (options map[string]string, err error) {
+// commentOf returns the options in the comment of a job.
+func (r *runner) commentOf(ctx context.Context, job slurm.Job) (options map[string]string, err error) {
 	err = r.patiently(ctx, func(ctx context.Context) (err error) {
-		if options, err = job.CommentOptions(ctx); err == nil {
-			job.Restarts, err = job.OwnRestarts(ctx)
-		}
+		options, err = job.CommentOptions(ctx)
 		return err
 	})
 	return options, err
+}
+
+// restartsOf returns how often a job has been requeued. Its error fails the job: squeue has just answered another
+// question, so a later attempt would probably fare no better.
+func (r *runner) restartsOf(ctx context.Context, job slurm.Job) (restarts int, err error) {
+	err = r.patiently(ctx, func(ctx context.Context) (err error) {
+		restarts, err = job.OwnRestarts(ctx)
+		return err
+	})
+	if err != nil {
+		return 0, fault.WithHint(fault.Wrap(fault.Unavailable, err, "ask how often the job has been requeued"),
+			"if a wrapper refuses this question, put Slurm's own squeue first in the job's PATH")
+	}
+	return restarts, nil
 }
 
 // takeOptions sets the flags that were not given, from the environment or else from the job's comment.
