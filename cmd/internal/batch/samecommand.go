@@ -126,7 +126,7 @@ func (r *runner) compareLocal() (changed string, err error) {
 	if was, is := before[turnGiven], now[turnGiven]; was != "" && is != "" && was != is {
 		return "", fault.WithHint(
 			fault.New(fault.Mismatch, "the key belongs to a saved command whose %s was %s, not %s", order.Variable, was, is),
-			"let the loop skip the turns that have finished, or give each turn its own --key")
+			"give each turn its own --key, skip the turns before the saved one, or add --fresh to discard it")
 	}
 	names := slices.Concat(slices.Collect(maps.Keys(before)), slices.Collect(maps.Keys(now)))
 	names = slices.DeleteFunc(names, func(name string) bool { return before[name] == now[name] })
