@@ -49,6 +49,7 @@ func checkJob(t *testing.T, release string) {
 	s.cli = current
 	second := j.submit(current, "2")
 	second.await("restarted " + last + " ")
+	second.await("no job has noted") // from then on, a signal leads to a checkpoint
 	second.pause()
 	s.do("repo", "check", "--read-data")
 }
