@@ -15,8 +15,8 @@ import (
 
 	"fermata/cmd/internal/access"
 	"fermata/cmd/internal/jobstate"
-	"fermata/cmd/internal/results/guestclock"
 	"fermata/cmd/internal/results"
+	"fermata/cmd/internal/results/guestclock"
 	"fermata/cmd/internal/shell/shelltest"
 	"fermata/cmd/internal/transcript"
 	"fermata/protocol/fault"
