@@ -3,6 +3,7 @@ package model
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"fermata/protocol/api"
 )
@@ -28,6 +29,14 @@ func IsDown(c *api.Cluster) bool {
 		})
 	}
 	return false
+}
+
+// AwaitsCheckpoint reports whether a cluster is degraded until its next checkpoint, because a guest that has been reset
+// has not finished its hook.
+func AwaitsCheckpoint(c *api.Cluster) bool {
+	return !IsDown(c) && slices.ContainsFunc(c.GetGuests(), func(g *api.GuestStatus) bool {
+		return g.GetResets() != nil && strings.HasPrefix(g.GetReason(), "hook after: ")
+	})
 }
 
 // Describe returns the state of a cluster for the log. c is nil if it is deleted.

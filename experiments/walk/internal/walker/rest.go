@@ -109,6 +109,10 @@ func (w *walker) settle(ctx context.Context) error {
 			recovery.GetPhase() != "pending" {
 			continue
 		}
+		if model.AwaitsCheckpoint(c) {
+			a.log("  repair: %s", model.Describe(c))
+			return cmp.Or(unexcused(a.take()), errRepaired)
+		}
 		returns := model.RecoversItself(c) && c.GetDesiredState() == api.ClusterState_CLUSTER_STATE_RUNNING &&
 			recovery.GetPhase() != "abandoned" && recovery.GetPhase() != "asked"
 		if model.IsDown(c) && !returns {
