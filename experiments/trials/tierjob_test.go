@@ -56,8 +56,10 @@ func (r *rig) submit(id, spec string, stdout *os.File) batchJob {
 	user := strconv.Itoa(nobody)
 	hook("job", "begin", "--user", user)
 	cmd := exec.CommandContext(r.Context(), "nsenter", "-t", r.agentPID("n1"), "-n", "-S", user, "-G", user,
-		"./fermata", "job", "run", spec, "--job", id, "--key", jobKey, "--nodes", "2", "--launcher", "sh launcher")
-	cmd.Dir, cmd.Env = r.Dir, append(os.Environ(), "FERMATA_JOBS_DIR="+filepath.Join(r.Dir, "nodes", "n1", "jobs"))
+		"../fermata", "job", "run", spec, "--job", id, "--key", jobKey, "--nodes", "2", "--launcher", "sh ../launcher")
+	cmd.Dir = filepath.Join(r.Dir, "home") // for its notes, without which it fails if a console's stream has broken
+	r.check(errors.Join(os.MkdirAll(cmd.Dir, 0o700), os.Chown(cmd.Dir, nobody, nobody)))
+	cmd.Env = append(os.Environ(), "FERMATA_JOBS_DIR="+filepath.Join(r.Dir, "nodes", "n1", "jobs"))
 	output, err := os.Create(filepath.Join(r.Dir, "job.out"))
 	r.check(err)
 	cmd.Stdout, cmd.Stderr = cmp.Or(stdout, output), output
@@ -156,7 +158,7 @@ func TestTier_JobsLeaveNothing(t *testing.T) {
 		r.check(err)
 		heal, err := r.Lose(pid)
 		r.check(errors.Join(err, job.Process.Signal(syscall.SIGUSR1), heal()))
-		if status := job.end(); status != paused { // its consoles have lost their streams, but no line
+		if status := job.end(); status != paused { // even if its consoles have lost their streams
 			r.Errorf("exit status %d, want %d", status, paused)
 		}
 	})
