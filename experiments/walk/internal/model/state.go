@@ -17,6 +17,13 @@ func SameRun(a, b *api.Cluster) bool {
 // RecoversItself reports whether the recovery of a cluster is automatic.
 func RecoversItself(c *api.Cluster) bool { return c.GetRecovery().GetPolicy().GetMode() == "auto" }
 
+// WillReturn reports whether a cluster that is down comes back without an operator.
+func WillReturn(c *api.Cluster) bool {
+	phase := c.GetRecovery().GetPhase()
+	return RecoversItself(c) && c.GetDesiredState() == api.ClusterState_CLUSTER_STATE_RUNNING &&
+		phase != "abandoned" && phase != "asked"
+}
+
 // IsDown reports whether a cluster has lost guests, or has none.
 func IsDown(c *api.Cluster) bool {
 	switch c.GetState() {

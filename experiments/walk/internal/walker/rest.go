@@ -113,9 +113,7 @@ func (w *walker) settle(ctx context.Context) error {
 			a.log("  repair: %s", model.Describe(c))
 			return cmp.Or(unexcused(a.take()), errRepaired)
 		}
-		returns := model.RecoversItself(c) && c.GetDesiredState() == api.ClusterState_CLUSTER_STATE_RUNNING &&
-			recovery.GetPhase() != "abandoned" && recovery.GetPhase() != "asked"
-		if model.IsDown(c) && !returns {
+		if model.IsDown(c) && !model.WillReturn(c) {
 			return a.repair(c)
 		}
 		return errors.New(model.Describe(c))
