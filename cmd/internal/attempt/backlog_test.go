@@ -58,6 +58,34 @@ func (d *directory) behind(text string, changes ...func(*attempt.Config)) *job {
 	return j
 }
 
+// punctual lets the first line of a console's rest arrive, however late. A job that leaves gives up a console that has
+// been silent for a second, and on a busy machine a TLS handshake can take longer.
+func punctual(c *attempt.Config) {
+	dial := c.Dial
+	c.Dial = func(ctx context.Context) (attempt.Conn, error) {
+		conn, err := dial(context.WithoutCancel(ctx))
+		return punctualConn{conn}, err
+	}
+}
+
+type punctualConn struct{ attempt.Conn }
+
+func (c punctualConn) Console(
+	ctx context.Context, req *api.ConsoleRequest, options ...grpc.CallOption,
+) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
+	if req.GetFollow() {
+		return c.Conn.Console(ctx, req, options...)
+	}
+	stream, err := c.Conn.Console(context.WithoutCancel(ctx), req, options...)
+	chunks := 0
+	return altered[api.ConsoleChunk]{stream, func(*api.ConsoleChunk) error {
+		if chunks++; chunks == 1 {
+			return nil
+		}
+		return ctx.Err()
+	}}, err
+}
+
 // unsavable fails each checkpoint.
 type unsavable struct {
 	attempt.Conn
@@ -97,7 +125,7 @@ func TestRun_CopiesItsBacklogBeforeItLeaves(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			d, want := newDirectory(t), interrupted
-			var changes []func(*attempt.Config)
+			changes := []func(*attempt.Config){punctual}
 			if d.runsOn, d.answers = c.runsOn, c.answers; c.unsaved {
 				changes = append(changes, failing(fault.Invalid, func() {}))
 			}
@@ -176,7 +204,7 @@ func TestRun_HurriesItsOutputOnlyWhileItHasTo(t *testing.T) {
 func TestRun_FinishesIfItIsTerminatedWhileItCopiesGuestsThatAreOff(t *testing.T) {
 	t.Parallel()
 	d, seen := newDirectory(t), new(atomic.Bool)
-	j := d.behind(counted(100), failing(fault.Invalid, func() {}), intercepted{cluster: func(c *api.Cluster) {
+	j := d.behind(counted(100), punctual, failing(fault.Invalid, func() {}), intercepted{cluster: func(c *api.Cluster) {
 		seen.CompareAndSwap(false, c.Guests[0].GetEnding() != 0)
 	}}.install)
 	d.nodes[0].EndAs(cluster, "g1", "powered off", api.GuestEnding_GUEST_ENDING_POWERED_OFF)

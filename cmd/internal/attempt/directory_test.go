@@ -33,6 +33,7 @@ type directory struct {
 	readOnly atomic.Bool
 	received atomic.Int64           // bytes of consoles
 	broken   atomic.Int32           // streams that deaf has ended
+	cures    atomic.Int32           // calls of hear
 	runsOn   bool                   // a last checkpoint does not stop the guests
 	answers  func(*api.Event) error // if set, it alters the result of each checkpoint
 
@@ -77,6 +78,12 @@ func (d *directory) next(j *job, changes ...func(*attempt.Config)) *job {
 		hindrance.Store(false)
 	}
 	return d.submit(changes...)
+}
+
+// hear ends deaf for new streams. One that is open still breaks, because what it was to miss may be on its way.
+func (d *directory) hear() {
+	d.cures.Add(1)
+	d.deaf.Store(false)
 }
 
 func (d *directory) Write(line []byte) (int, error) {
@@ -181,12 +188,13 @@ type directoryConn struct {
 func (c directoryConn) Console(
 	ctx context.Context, req *api.ConsoleRequest, options ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[api.ConsoleChunk], error) {
+	cures := c.cures.Load()
 	if c.deaf.Load() {
 		return nil, fault.New(fault.Unavailable, "the agent has ended")
 	}
 	stream, err := c.Conn.Console(ctx, req, options...)
 	return altered[api.ConsoleChunk]{stream, func(chunk *api.ConsoleChunk) error {
-		if c.received.Add(int64(len(chunk.GetData()))); c.deaf.Load() {
+		if c.received.Add(int64(len(chunk.GetData()))); c.deaf.Load() || c.cures.Load() != cures {
 			c.broken.Add(1)
 			return fault.New(fault.Unavailable, "the agent has ended")
 		}

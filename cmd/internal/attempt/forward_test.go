@@ -32,7 +32,7 @@ func (d *directory) leaveBehind(text string) (_ *job, checkpoint string) {
 	d.print("g1", text)
 	checkpoint = j.saved()
 	j.rollTo(earlier)
-	d.deaf.Store(false)
+	d.hear()
 	d.show("again\n")
 	return j, checkpoint
 }
@@ -96,7 +96,7 @@ func TestRun_FailsIfACheckpointThatItHadLeftBehindLacksTheEndOfAGuest(t *testing
 	d.print("g2", "done\n")
 	later := j.saved()
 	j.rollTo(earlier)
-	d.deaf.Store(false)
+	d.hear()
 	d.print("g2", "again\n")
 	d.await("the job copies that", func() bool { return d.shown() == "g2: again\n" })
 	after.Store(seen.Load())

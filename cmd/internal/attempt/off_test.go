@@ -153,7 +153,7 @@ func TestRun_DoesNotSucceedIfANodeHasDroppedTheEndOfAGuestThatHasPoweredOff(t *t
 				d.await("the job's look hangs", d.hangs.Load)
 			}
 			dropped.Store(true)
-			if d.deaf.Store(false); lost {
+			if d.hear(); lost {
 				j.warnings <- attempt.Lost
 				j.want(interrupted)
 				return

@@ -71,7 +71,7 @@ func TestRun_OpensABrokenStreamBeforeItStopsTheGuests(t *testing.T) {
 	d.deaf.Store(true)
 	d.print("g1", "2\n")
 	d.await("the stream breaks", func() bool { return d.broken.Load() > 0 })
-	d.deaf.Store(false)
+	d.hear()
 	if j.preempt(); d.shown() != "1\n2\n" {
 		t.Errorf("the output is %q", d.shown())
 	}

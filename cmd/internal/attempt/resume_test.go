@@ -71,7 +71,7 @@ func TestRun_PrintsWhatIncarnationsHavePrintedUnseen(t *testing.T) {
 			if killed {
 				j = d.next(j, alone)
 			}
-			d.deaf.Store(false)
+			d.hear()
 			d.finish(j, "5\n", "1\n2\n33\n4\n5\n")
 		})
 	}
