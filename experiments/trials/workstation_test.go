@@ -26,6 +26,7 @@ type workstation struct {
 	*testing.T
 	dir, user string
 	variable  string // that its commands get, as NAME=VALUE
+	in        string // the directory in which they start, below dir
 }
 
 // workstationScript waits for a file that its user makes.
@@ -35,7 +36,7 @@ echo ended | tee -a log; exit 3`
 
 func newWorkstation(t *testing.T, user int) workstation {
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.Tools)
-	w := workstation{t, t.TempDir(), strconv.Itoa(user), "TMUX=one"}
+	w := workstation{t, t.TempDir(), strconv.Itoa(user), "TMUX=one", "home/case"}
 	fermata := fermataBinary(t)
 	building.Lock()
 	_, err := containers.Provide(t.Context(), fermata, mustrun.GuestDir(t))
@@ -122,12 +123,12 @@ func (w workstation) begin(flags ...string) localRun {
 	w.Helper()
 	file, err := os.CreateTemp(w.dir, "output")
 	w.check(err)
-	const script = `ip link set lo up; [ ! -e /dev/kvm ] || mount --bind "$0/closed" /dev/kvm; cd "$0/home/case"
-u=$1 variable=$2; shift 2
+	const script = `ip link set lo up; [ ! -e /dev/kvm ] || mount --bind "$0/closed" /dev/kvm; cd "$0/$3"
+u=$1 variable=$2; shift 3
 exec setpriv --reuid=$u --regid=$u --clear-groups env -i --default-signal \
 	"$variable" HOME="$0/home" TMPDIR="$0/tmp" PATH=/usr/bin:/bin \
 	https_proxy=http://127.0.0.1:9 FERMATA_CONTAINER_KERNEL="$0/vmlinuz" "$0/fermata" run "$@" "$0/image" sh /job.sh`
-	cmd := exec.Command("sh", append([]string{"-ec", script, w.dir, w.user, w.variable}, flags...)...)
+	cmd := exec.Command("sh", append([]string{"-ec", script, w.dir, w.user, w.variable, w.in}, flags...)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS, Setpgid: true}
 	cmd.Stdout, cmd.Stderr = file, file
 	w.check(errors.Join(cmd.Start(), file.Close()))
@@ -255,7 +256,9 @@ func TestLong_Workstation_KeepsTurnsApart(t *testing.T) {
 	w.begin(keyed...).prints("begun\n").gets(syscall.SIGINT).ends(paused, "took ")
 	w.openGate()
 	w.variable = "FERMATA_STEP=1"
-	w.begin(keyed...).ends(fault.Mismatch.ExitCode(), `^fermata: [^\n]*FERMATA_STEP was "2"`)
+	for _, w.in = range []string{"home/gates", "home/case"} { // a key is the same in each directory
+		w.begin(keyed...).ends(fault.Mismatch.ExitCode(), `^fermata: [^\n]*FERMATA_STEP was "2"`)
+	}
 	w.variable = "FERMATA_STEP=2"
 	w.begin(keyed...).ends(3, `(?s)restarted.*\nended\n`)
 }

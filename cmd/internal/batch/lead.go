@@ -50,7 +50,6 @@ func (r *runner) began(restarted bool) error {
 		return err
 	}
 	r.takeNotes(restarted)
-	r.noteLocal(restarted)
 	r.forgetNote(crampedNote)
 	r.recallGap(restarted)
 	if r.containers != nil {
@@ -125,7 +124,11 @@ func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, err
 			r.script.Resumed = time.Now()
 			r.compareSpec(ctx, target)
 		}
-		return r.began(restarted)
+		err := r.began(restarted)
+		if err == nil && !restarted && held.site != nil {
+			r.noteGiven(ctx, held.site)
+		}
+		return err
 	}
 	cfg := attempt.Config{
 		Dial:    func(ctx context.Context) (attempt.Conn, error) { return remote.Dial(ctx, target) },

@@ -20,11 +20,6 @@ import (
 
 // runPrivately leads and concludes an attempt with the job's own daemons.
 func (r *runner) runPrivately(ctx context.Context) error {
-	if r.own.place.Saved { // before a restart makes it look as if the command went on
-		if _, err := r.compareLocal(); err != nil {
-			return err
-		}
-	}
 	softlimit.Lift() // for etcd; the command has its limits by now
 	shares := private.ForGuests(r.own.granted()).Each()
 	if r.local { // --memory may ask for more than the default
@@ -42,6 +37,9 @@ func (r *runner) runPrivately(ctx context.Context) error {
 		return r.conclude(ctx, attempt.Result{Outcome: attempt.Paused, Interrupted: true}, nil)
 	case err != nil:
 		return r.conclude(ctx, attempt.Result{}, r.countFailure(err))
+	}
+	if err := r.recallGiven(own); err != nil { // before a restart makes it look as if the command went on
+		return errors.Join(err, own.Stop(ctx, false), own.Leave(ctx))
 	}
 	r.own.place.Name = filepath.Base(own.Dir())
 	r.env.Notice("this job runs its own coordinator and agents, and keeps its checkpoints in %s", text.Shown(own.Dir()))

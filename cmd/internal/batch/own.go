@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/allocation"
+	"fermata/cmd/internal/batch/given"
 	"fermata/cmd/internal/container/site"
 	"fermata/cmd/internal/jobstate"
 	"fermata/cmd/internal/private"
@@ -39,6 +40,7 @@ type own struct {
 
 	home     rootless.Home // empty: the job uses an installation
 	place    place         // of its checkpoints; at first, as an earlier attempt has noted it
+	given    given.Digests // to the command that has left them; nil: unknown
 	needsKVM bool
 	granted  func() allocation.Job // what the batch system has given
 }

@@ -88,7 +88,7 @@ func (r *runner) forgetState(succeeded bool) {
 	if !succeeded {
 		keep = append(r.script.Journals(), gapNote, progressNote)
 		if r.key != r.id {
-			keep = append(keep, allocationNote, bootedNote, privateNote, givenNote)
+			keep = append(keep, allocationNote, bootedNote, privateNote)
 		} else if r.own.keyGiven {
 			keep = append(keep, bootedNote, privateNote)
 		}

@@ -80,7 +80,7 @@ type Site struct {
 	ledger      *ledger.Ledger
 	repo        *repository.Repository
 	coordinator *coordination
-	savedBefore time.Time // see ledger.Record
+	before      ledger.Record // as earlier attempts have left it
 
 	stopWatching context.CancelFunc
 	watching     sync.WaitGroup
@@ -147,7 +147,7 @@ func (s *Site) open(ctx context.Context, cfg Config) error {
 		return err
 	}
 	defer func() { _ = port.Close() }() // the coordinator listens by then
-	t.Coordinator, s.savedBefore = port.AddrPort, record.Saved
+	t.Coordinator, s.before = port.AddrPort, record
 	if err = t.write(); err == nil {
 		s.Node, err = t.enter(ctx, cfg.Getenv)
 	}
@@ -229,7 +229,17 @@ func (s *Site) Confirm(ctx context.Context) error {
 // HasSaved reports whether this attempt is known to have taken a checkpoint.
 func (s *Site) HasSaved(ctx context.Context) bool {
 	r, err := s.ledger.Record(ctx)
-	return err == nil && !r.Saved.IsZero() && !r.Saved.Equal(s.savedBefore)
+	return err == nil && !r.Saved.IsZero() && !r.Saved.Equal(s.before.Saved)
+}
+
+// Given returns what an earlier attempt has passed to NoteGiven, and whether that is known to have a checkpoint.
+func (s *Site) Given() (given map[string]string, saved bool) {
+	return s.before.Given, !s.before.Saved.IsZero() && !s.before.Job.Void
+}
+
+// NoteGiven keeps a description of the job's command with its checkpoints.
+func (s *Site) NoteGiven(ctx context.Context, given map[string]string) error {
+	return s.ledger.Update(ctx, func(r *ledger.Record) { r.Given = given })
 }
 
 // closeBudget bounds each step at the end of an attempt, apart from the removal of its files.

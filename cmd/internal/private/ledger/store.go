@@ -28,6 +28,8 @@ type Record struct {
 	Lost        time.Duration  `json:"lost_ns,omitempty"`
 	Full        store.Estimate `json:"full,omitzero"`
 	Incremental store.Estimate `json:"incremental,omitzero"`
+
+	Given map[string]string `json:"given,omitempty"` // describes the command that has booted the guests
 }
 
 func (r *Record) take(c store.Cluster) {
@@ -35,8 +37,8 @@ func (r *Record) take(c store.Cluster) {
 	*r = Record{
 		Name: c.Name, Spec: string(c.Spec), Created: c.Created.UTC(), Epoch: max(r.Epoch, c.Epoch), Since: c.Since,
 		Incarnation: c.Incarnation, Lineage: c.Lineage, Retention: c.Retention, Job: c.Job,
-		StandardDevices: c.StandardDevices,
-		Saved:           k.Last.UTC(), Cost: k.Cost, Lost: k.Lost, Full: k.Full, Incremental: k.Incremental,
+		StandardDevices: c.StandardDevices, Given: r.Given,
+		Saved: k.Last.UTC(), Cost: k.Cost, Lost: k.Lost, Full: k.Full, Incremental: k.Incremental,
 	}
 	r.Lineage.Begun, r.Job.Ended, r.Job.Waited = time.Time{}, time.Time{}, 0
 }

@@ -1,0 +1,98 @@
+// Package given records the variables and files that a command depends on, so that a later run can name those that
+// have changed.
+package given
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fermata/cmd/internal/share"
+	"fermata/cmd/internal/surroundings"
+)
+
+// Digests has an entry for each thing, by its name in a message. An empty entry is the same as none.
+type Digests map[string]string
+
+// AddVariables leaves out those of the terminal.
+func (d Digests) AddVariables(variables surroundings.Variables) {
+	for name, value := range variables {
+		if !ofTerminal.Has(name) {
+			d["$"+strings.ToValidUTF8(name, "?")] = fmt.Sprintf("%.8x", sha256.Sum256([]byte(value)))
+		}
+	}
+}
+
+// AddFiles adds the files that a command names, which starts in dir. Unless before is nil, it takes only those in
+// before, because the others may be results.
+func (d Digests) AddFiles(command []string, dir string, binds []share.Bind, before Digests) {
+	for _, path := range namedFiles(command, dir, binds) {
+		if name := fmt.Sprintf("%+q", path); before == nil || before[name] != "" {
+			if digest := digestOfFile(path); digest != "" {
+				d[name] = digest
+			}
+		}
+	}
+}
+
+// Changed returns the names of the entries that differ from those of before. A name may occur twice.
+func (d Digests) Changed(before Digests) []string {
+	names := slices.Concat(slices.Collect(maps.Keys(before)), slices.Collect(maps.Keys(d)))
+	return slices.DeleteFunc(names, func(name string) bool { return before[name] == d[name] })
+}
+
+// ofTerminal are the variables that differ between two terminals or logins.
+var ofTerminal = surroundings.Names{
+	"TERM*", "COLORTERM", "COLORFGBG", "LS_COLORS", "COLUMNS", "LINES", "WINDOW*", "STY", "TMUX*", "ZELLIJ*", "SSH_*",
+	"XDG_*", "DBUS_*", "GNOME_*", "GIO_*", "KDE_*", "KONSOLE_*", "KITTY_*", "WEZTERM_*", "ALACRITTY_*", "VSCODE_*",
+	"VTE_VERSION", "SESSION_MANAGER", "SHELL_SESSION_ID", "SYSTEMD_EXEC_PID", "INVOCATION_ID", "JOURNAL_STREAM",
+	"MANAGERPID*", "MEMORY_PRESSURE_*", "GPG_*", "WAYLAND_DISPLAY", "ICEAUTHORITY", "DESKTOP_STARTUP_ID", "MOTD_SHOWN",
+	"SUDO_*", "WT_*", "WSL_INTEROP", "STARSHIP_SESSION_KEY", "ATUIN_*", "MAIL",
+}
+
+// maxDigested bounds the files that are read. Larger ones go by their size and time.
+const maxDigested = 16 << 20
+
+func digestOfFile(path string) string {
+	info, err := os.Stat(path)
+	if err != nil || !info.Mode().IsRegular() {
+		return ""
+	}
+	if f, err := os.Open(path); err == nil {
+		defer func() { _ = f.Close() }() // only read
+		if sum := sha256.New(); info.Size() <= maxDigested {
+			if _, err := io.Copy(sum, f); err == nil {
+				return fmt.Sprintf("%x", sum.Sum(nil))
+			}
+		}
+	}
+	return fmt.Sprint(info.Size(), " ", info.ModTime().UnixNano())
+}
+
+// namedFiles returns the paths on this machine of the files that a command may name, also within a word such as
+// --input=FILE or a line for a shell, and the sources of its binds. dir is where it starts.
+func namedFiles(command []string, dir string, binds []share.Bind) (paths []string) {
+	separates := func(c rune) bool { return strings.ContainsRune(" \t\n=,;&|<>()'\"", c) }
+	for _, word := range command {
+		for _, name := range append(strings.FieldsFunc(word, separates), word) {
+			if !filepath.IsAbs(name) {
+				name = filepath.Join(dir, name)
+			}
+			for _, b := range binds {
+				if below, inside := share.Below(b.At, filepath.Clean(name)); inside {
+					paths = append(paths, filepath.Join(b.Source, below))
+				}
+			}
+		}
+	}
+	for _, b := range binds {
+		paths = append(paths, b.Source)
+	}
+	slices.Sort(paths)
+	return slices.Compact(paths)
+}
