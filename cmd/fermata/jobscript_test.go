@@ -139,7 +139,9 @@ func TestSlurmRun_AsksAgainForTheCountOfRestarts(t *testing.T) {
 : >asked; echo "Socket timed out" >&2; exit 1; esac`
 	h := newJobHost(t, "17", map[string]string{"squeue": busy, "scontrol": "", "srun": "exit 1"})
 	_, notices := h.run(slurmScript, "SLURM_JOB_ID=17", "SLURM_RESTART_COUNT=1")
-	if calls := strings.Join(h.calls("squeue"), ""); strings.Count(calls, "RestartCnt") != 2 {
+	// A first attempt is not requeued if its nodes fail it.
+	calls := strings.Join(h.calls("squeue"), "")
+	if strings.Count(calls, "RestartCnt") != 2 || len(h.calls("srun")) == 0 || len(h.calls("scontrol")) > 0 {
 		t.Errorf("the job has asked squeue:\n%s\n%s", calls, notices)
 	}
 }
@@ -151,6 +153,35 @@ func TestSlurmRun_FailsIfSqueueNeverCountsRestarts(t *testing.T) {
 	status, notices := h.run(slurmScript+" --patience 1s", "SLURM_JOB_ID=17", "SLURM_RESTART_COUNT=1")
 	if status == 0 || len(h.calls("scontrol")) > 0 || !strings.Contains(notices, "Slurm's own squeue") {
 		t.Errorf("status %d, scontrol %q\n%s", status, h.calls("scontrol"), notices)
+	}
+}
+
+func TestSlurmRun_IsRequeuedIfSlurmFallsSilentBetweenTwoQuestions(t *testing.T) {
+	const dies = `[ -e down ] || exec touch down; echo "Unable to contact slurm controller" >&2; exit 1`
+	h := newJobHost(t, "17", map[string]string{"squeue": dies, "scontrol": "", "srun": ""})
+	status, notices := h.run(slurmScript+" --patience 0s", "SLURM_JOB_ID=17", "SLURM_RESTART_COUNT=1")
+	if status != 75 || len(h.calls("srun")) > 0 || len(h.calls("scontrol")) != 1 {
+		t.Errorf("status %d, srun %q, scontrol %q\n%s", status, h.calls("srun"), h.calls("scontrol"), notices)
+	}
+}
+
+// The first command may have saved work. If the second ran, the job would end well without that.
+func TestSlurmRun_BeginsNoCommandAfterOneThatSlurmHasNotAnswered(t *testing.T) {
+	const script = `export SLURM_TASK_PID=$$; fermata slurm run cluster.yaml --patience 0s
+: >up; fermata slurm run cluster.yaml --patience 0s --key second`
+	for question, pattern := range map[string]string{"the comment": "*", "the count": "*RestartCnt*"} {
+		t.Run(question, func(t *testing.T) {
+			silent := `[ -e up ] || case "$*" in ` + pattern + `) echo "Socket timed out" >&2; exit 1; esac`
+			h := newJobHost(t, "17", map[string]string{"squeue": silent, "scontrol": "exit 1", "srun": "exit 1"})
+			batch := []string{"SLURM_JOB_ID=17", "ENVIRONMENT=BATCH", "SLURM_SUBMIT_DIR=" + h.dir}
+			status, notices := h.run(script, append(batch, "SLURM_RESTART_COUNT=1")...)
+			if status != 75 || len(h.calls("srun")) > 0 {
+				t.Errorf("status %d, srun %q\n%s", status, h.calls("srun"), notices)
+			}
+			if _, notices = h.run(script, append(batch, "SLURM_RESTART_COUNT=2")...); len(h.calls("srun")) == 0 {
+				t.Errorf("the next attempt has not turned to its nodes:\n%s", notices)
+			}
+		})
 	}
 }
 

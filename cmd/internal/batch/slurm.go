@@ -77,20 +77,21 @@ func (r *runner) runInSlurm(c *cobra.Command, group int) (err error) {
 	r.to, r.preempted = destinationsOf(r.env.Stdout, r.env.Stderr, script.Launched), job.Preempted
 	r.script.Rerun = rerunOf(script)
 	r.requeue = func(ctx context.Context) error { return r.patiently(ctx, job.Requeue) }
+	r.id, r.request.Origin, r.steps = job.ID, job.Origin, stepsOf(job, script)
 	comment, unknown := r.commentOf(c.Context(), job)
 	if err := takeOptions(c, r.env, comment); err != nil {
 		return err
 	}
 	if unknown != nil { // it may name the key
 		unknown = fault.Wrap(fault.Unavailable, unknown, "read the comment of the job")
-		if !slurm.Passing(unknown) || c.Context().Err() != nil {
-			return unknown
-		}
-		r.env.Notice("%v", unknown)
-		return r.pause(c.Context())
+		return r.giveUp(c.Context(), unknown, slurm.Passing(unknown))
 	}
 	if job.Restarts, err = r.restartsOf(c.Context(), job); err != nil {
-		return err
+		// If squeue refuses only this question, a later attempt would fare no better.
+		return r.giveUp(c.Context(), err, isSilent(c.Context(), job))
+	}
+	if r.steps != nil {
+		r.steps.restarts = job.Restarts
 	}
 	if r.request.Key != "" && job.Task != "" {
 		r.request.Key += "-" + job.Task
@@ -99,9 +100,9 @@ func (r *runner) runInSlurm(c *cobra.Command, group int) (err error) {
 	// knows whether an earlier attempt has got that far.
 	r.request.FreshOnce = r.request.Fresh || r.request.Key == ""
 	r.request.Fresh = r.request.FreshOnce && job.Restarts == 0
-	r.id, r.key, r.request.Nodes = job.ID, cmp.Or(r.request.Key, job.ID), uint32(max(job.Nodes, 1))
-	r.request.Origin, r.launcher, r.end, r.requeued = job.Origin, job.Launcher(), job.End, job.Restarts > 0
-	r.steps, r.restarts, r.suspended = stepsOf(job, script), job.Restarts, slurm.Suspended
+	r.key, r.request.Nodes = cmp.Or(r.request.Key, job.ID), uint32(max(job.Nodes, 1))
+	r.launcher, r.end, r.requeued = job.Launcher(), job.End, job.Restarts > 0
+	r.restarts, r.suspended = job.Restarts, slurm.Suspended
 	r.allocation = func() allocation.Job { return r.grantOf(c.Context(), job) }
 	return r.run(c.Context())
 }
@@ -112,7 +113,7 @@ func stepsOf(job slurm.Job, script slurm.Script) *steps {
 	if !script.Batch {
 		return nil
 	}
-	s := batchScript{dir: script.Dir, restarts: job.Restarts, process: script.Process, replaced: script.Replaced}
+	s := batchScript{dir: script.Dir, process: script.Process, mark: attemptMark(job), replaced: script.Replaced}
 	if pid, err := strconv.Atoi(script.Process); err == nil && !script.Replaced {
 		s.order = order.Of(pid)
 	}
@@ -142,8 +143,7 @@ func (r *runner) commentOf(ctx context.Context, job slurm.Job) (options map[stri
 	return options, err
 }
 
-// restartsOf returns how often a job has been requeued. Its error fails the job: squeue has just answered another
-// question, so a later attempt would probably fare no better.
+// restartsOf returns how often a job has been requeued.
 func (r *runner) restartsOf(ctx context.Context, job slurm.Job) (restarts int, err error) {
 	err = r.patiently(ctx, func(ctx context.Context) (err error) {
 		restarts, err = job.OwnRestarts(ctx)
@@ -154,6 +154,28 @@ func (r *runner) restartsOf(ctx context.Context, job slurm.Job) (restarts int, e
 			"if a wrapper refuses this question, put Slurm's own squeue first in the job's PATH")
 	}
 	return restarts, nil
+}
+
+// isSilent reports whether Slurm no longer answers the question for the comment of a job.
+func isSilent(ctx context.Context, job slurm.Job) bool {
+	return slurm.Passing(slurm.Patiently(ctx, 0, nil, func(ctx context.Context) error {
+		_, err := job.CommentOptions(ctx)
+		return err
+	}))
+}
+
+// giveUp ends a command that has had no answer from Slurm. If that may pass, it has the job requeued.
+func (r *runner) giveUp(ctx context.Context, unanswered error, mayPass bool) error {
+	if r.steps != nil {
+		if err := r.steps.halt(r.listPrefix() + r.id); err != nil {
+			r.env.Notice("cannot keep the later commands of the job from beginning: %v", err)
+		}
+	}
+	if !mayPass || ctx.Err() != nil {
+		return unanswered
+	}
+	r.env.Notice("%v", unanswered)
+	return r.pause(ctx)
 }
 
 // takeOptions sets the flags that were not given, from the environment or else from the job's comment.

@@ -38,6 +38,7 @@ type batchScript struct {
 	dir      string // the same for all its steps
 	restarts int
 	process  string // tells it from the script of an earlier job with its ID; empty: unknown
+	mark     string // see attemptMark
 	replaced bool   // by this process, so no step follows
 	order    order.Script
 	// known returns the IDs of all jobs of the user that may still run. It is nil if that cannot be found out.
@@ -277,17 +278,25 @@ func (r *runner) signature() signature {
 	return signature{What: fmt.Sprintf("%x", what), Given: r.request.Key, Output: fileOf("1"), Details: details}
 }
 
+// listPrefix comes before the ID of a job in the name of its list.
+func (r *runner) listPrefix() string {
+	if r.request.Origin == "" {
+		return ""
+	}
+	return r.request.Origin + "-"
+}
+
 // enterStep gives this process the key of its step.
 func (r *runner) enterStep(ctx context.Context) (step, error) {
-	s, prefix, salt := r.steps, "", ""
-	if r.request.Origin != "" {
-		prefix = r.request.Origin + "-"
-	}
+	s, prefix, salt := r.steps, r.listPrefix(), ""
 	if r.key == r.id {
 		salt = prefix
 	}
 	if err := s.open(prefix + r.id); err != nil {
 		return step{}, fault.Wrap(fault.ClassOf(err), err, "read the steps of the job")
+	}
+	if s.isHalted() {
+		return step{}, errStepPaused
 	}
 	if s.isOvertaken() {
 		return step{}, fault.WithHint(
