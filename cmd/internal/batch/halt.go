@@ -1,23 +1,21 @@
 package batch
 
-import (
-	"fmt"
-
-	"fermata/cmd/internal/jobstate"
-	"fermata/cmd/internal/slurm"
-)
+import "fermata/cmd/internal/jobstate"
 
 // A command to which Slurm has not told its key or the number of its attempt cannot enter the list of steps. But it may
-// have saved work, which a job that goes on to a good end would lose. So it halts the attempt with a note beside
-// the list.
+// have saved work, which a job that goes on to a good end would lose. So it leaves a note beside the list.
 
-const haltedNote = "halted.json"
+const haltNote = "halt.json"
 
-// attemptMark tells an attempt from the others of its job without a question to Slurm.
-func attemptMark(job slurm.Job) string { return fmt.Sprint(job.Restarts, " ", job.Script().Process) }
+// halt describes the last attempt in which a command has had no answer.
+type halt struct {
+	Restarts int    `json:"restarts"` // see batchScript.claimed
+	Script   string `json:"script"`   // see batchScript.process
+	Requeued bool   `json:"requeued"` // so its end does not matter
+}
 
-// halt keeps the later commands of this attempt from beginning. name is that of the list.
-func (s batchScript) halt(name string) error {
+// noteHalt writes the note. name is that of the list.
+func (s batchScript) noteHalt(name string, requeued bool) error {
 	if s.replaced {
 		return nil
 	}
@@ -26,10 +24,17 @@ func (s batchScript) halt(name string) error {
 		return err
 	}
 	defer func() { _ = notes.Close() }() // the note is durable by then
-	return jobstate.Save(notes, haltedNote, s.mark)
+	return jobstate.Save(notes, haltNote, halt{Restarts: s.claimed, Script: s.process, Requeued: requeued})
 }
 
+// isHalted reports whether no further command of this attempt may begin.
 func (s *steps) isHalted() bool {
-	mark, err := jobstate.Load[string](s.notes, haltedNote)
-	return err == nil && mark == s.mark
+	h, err := jobstate.Load[halt](s.notes, haltNote)
+	return err == nil && !h.Requeued && h.Restarts == s.claimed && !s.isOther(h.Script)
+}
+
+// lacksLast reports whether the attempt before this one has gone through the list, and then come to a further command.
+func (s *steps) lacksLast() bool {
+	h, err := jobstate.Load[halt](s.notes, haltNote)
+	return err == nil && h.Restarts == s.restarts-1 && len(s.all) > 0 && s.all[len(s.all)-1].Attempt == h.Restarts
 }

@@ -113,7 +113,7 @@ func stepsOf(job slurm.Job, script slurm.Script) *steps {
 	if !script.Batch {
 		return nil
 	}
-	s := batchScript{dir: script.Dir, process: script.Process, mark: attemptMark(job), replaced: script.Replaced}
+	s := batchScript{dir: script.Dir, claimed: job.Restarts, process: script.Process, replaced: script.Replaced}
 	if pid, err := strconv.Atoi(script.Process); err == nil && !script.Replaced {
 		s.order = order.Of(pid)
 	}
@@ -165,17 +165,17 @@ func isSilent(ctx context.Context, job slurm.Job) bool {
 }
 
 // giveUp ends a command that has had no answer from Slurm. If that may pass, it has the job requeued.
-func (r *runner) giveUp(ctx context.Context, unanswered error, mayPass bool) error {
+func (r *runner) giveUp(ctx context.Context, err error, mayPass bool) error {
+	if mayPass && ctx.Err() == nil {
+		r.env.Notice("%v", err)
+		err = r.pause(ctx)
+	}
 	if r.steps != nil {
-		if err := r.steps.halt(r.listPrefix() + r.id); err != nil {
+		if err := r.steps.noteHalt(r.listPrefix()+r.id, r.linger.requeued); err != nil {
 			r.env.Notice("cannot keep the later commands of the job from beginning: %v", err)
 		}
 	}
-	if !mayPass || ctx.Err() != nil {
-		return unanswered
-	}
-	r.env.Notice("%v", unanswered)
-	return r.pause(ctx)
+	return err
 }
 
 // takeOptions sets the flags that were not given, from the environment or else from the job's comment.

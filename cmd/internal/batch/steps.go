@@ -37,12 +37,17 @@ const (
 type batchScript struct {
 	dir      string // the same for all its steps
 	restarts int
+	claimed  int    // the restarts according to its variable, which it may have inherited
 	process  string // tells it from the script of an earlier job with its ID; empty: unknown
-	mark     string // see attemptMark
 	replaced bool   // by this process, so no step follows
 	order    order.Script
 	// known returns the IDs of all jobs of the user that may still run. It is nil if that cannot be found out.
 	known func(context.Context) ([]string, error)
+}
+
+// isOther reports whether a process is known not to be that of this script.
+func (s batchScript) isOther(process string) bool {
+	return process != "" && s.process != "" && process != s.process
 }
 
 // signature is what a step is recognised by, even if the script now skips others.
@@ -296,15 +301,16 @@ func (r *runner) enterStep(ctx context.Context) (step, error) {
 		return step{}, fault.Wrap(fault.ClassOf(err), err, "read the steps of the job")
 	}
 	if s.isHalted() {
-		return step{}, errStepPaused
+		return step{}, fmt.Errorf("%w; if an earlier job has had this ID instead, remove %s", errStepPaused, s.notes.Path(""))
 	}
 	if s.isOvertaken() {
 		return step{}, fault.WithHint(
 			fault.New(fault.Denied, "a later attempt has taken over the job, so this command does not begin"),
 			"if an earlier job has had this ID instead, remove "+s.notes.Path(""))
 	}
-	foreign := func(e step) bool { return e.Attempt > 0 || e.Script != "" && s.process != "" && e.Script != s.process }
-	if s.restarts == 0 && slices.ContainsFunc(s.all, foreign) || s.isSpent() { // the first: an earlier job had this ID
+	foreign := func(e step) bool { return e.Attempt > 0 || s.isOther(e.Script) }
+	inherited := s.restarts == 0 && slices.ContainsFunc(s.all, foreign) // an earlier job has had this ID
+	if inherited || s.isSpent() && !s.lacksLast() {
 		if s.all = nil; s.notes.Forget() != nil {
 			r.env.Notice("cannot remove %s, so a requeue may repeat old output", s.notes.Path(""))
 		}
