@@ -99,7 +99,7 @@ var answers = map[string]table{
 		{"n", samples("read_site_s")},
 		{"server, MiB", largest("anchor_peak_mib")},
 	}},
-	"loss": {result: "loss", command: "loss -guests 2 -n 40", named: []line{
+	"loss": {result: "loss", command: "loss -guests 2 -n 40 -rate 1000", named: []line{
 		{"undisturbed", "arm=nothing"},
 		{"checkpoints", "arm=checkpoints"},
 		{"checkpoints and restarts", "arm=checkpoints and restarts"},
