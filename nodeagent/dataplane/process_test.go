@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -326,7 +327,7 @@ func served(t *testing.T, change func(*Server)) (socket string, ended <-chan err
 	l.SetUnlinkOnClose(false)
 	s, err := NewServer(l, hclog.NewNullLogger())
 	must(t, err)
-	s.lookEvery = 5 * time.Millisecond
+	s.lookEvery, s.needed = 5*time.Millisecond, time.Now().Add(testBudget) // the first agent may be late
 	change(s)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -425,6 +426,31 @@ func TestServer_EndsWithItsAgentWithoutClusters(t *testing.T) {
 		must(t, err)
 	case <-time.After(testBudget):
 		t.Fatal("the server did not end")
+	}
+}
+
+// A server with a fabric but no session would take itself for needless. Here it always waits to look.
+func TestServer_DoesNotEndInTheHelloOfItsFirstAgent(t *testing.T) {
+	for range 100 {
+		var server *Server
+		socket, ended := served(t, func(s *Server) { s.needlessFor, server = time.Hour, s })
+		var greeted, needless atomic.Bool
+		var looking sync.WaitGroup
+		for range 4 {
+			looking.Go(func() {
+				for !greeted.Load() {
+					needless.CompareAndSwap(false, server.needless() != "")
+				}
+			})
+		}
+		a, err := begin(t.Context(), socket, settingsOf(t))
+		greeted.Store(true)
+		looking.Wait()
+		if err != nil || needless.Load() {
+			t.Fatalf("hello: %v; the server has taken itself for needless: %t", err, needless.Load())
+		}
+		a.drop()
+		must(t, <-ended)
 	}
 }
 

@@ -297,11 +297,11 @@ func (s *Server) begin(ctx context.Context, settings Settings, c *conn, fail con
 	if err != nil {
 		return nil, err
 	}
+	s.mu.Lock() // throughout, because a fabric without a session and a cluster is needless
+	defer s.mu.Unlock()
 	if err := s.start(ctx, settings, fail); err != nil {
 		return nil, err
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	s.endSession()
 	s.session = &session{token: token, conns: map[*conn]bool{c: true}}
 	return s.session, nil
@@ -309,9 +309,9 @@ func (s *Server) begin(ctx context.Context, settings Settings, c *conn, fail con
 
 // start creates the fabric for the first agent. For later agents, it applies the settings that
 // may change.
+//
+// Preconditions: mu is held.
 func (s *Server) start(ctx context.Context, settings Settings, fail context.CancelCauseFunc) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	if s.fabric != nil && s.settings.fixed() != settings.fixed() {
 		return errOtherSettings
 	}
