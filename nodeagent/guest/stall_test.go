@@ -45,10 +45,11 @@ func TestStall_RetriesBackOff(t *testing.T) {
 		t.Errorf("waits %v, want them to grow from %v to %v", waits, 2*firstRetry, longestRetry)
 	}
 	s := *c.stallOf(g)
-	if s.next, s.room = time.Now().Add(time.Hour), roomFor(g); s.due(g) {
+	// The margins are wide, because other tests use this file system meanwhile.
+	if s.next, s.room = time.Now().Add(time.Hour), 2*roomFor(g); s.due(g) {
 		t.Error("an attempt is due before its time although no space was freed")
 	}
-	s.room -= min(s.room, roomGrown)
+	s.room = 0
 	if !s.due(g) {
 		t.Error("no attempt is due although space was freed")
 	}
