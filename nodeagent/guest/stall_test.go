@@ -45,12 +45,20 @@ func TestStall_RetriesBackOff(t *testing.T) {
 		t.Errorf("waits %v, want them to grow from %v to %v", waits, 2*firstRetry, longestRetry)
 	}
 	s := *c.stallOf(g)
-	// The margins are wide, because other tests use this file system meanwhile.
-	if s.next, s.room = time.Now().Add(time.Hour), 2*roomFor(g); s.due(g) {
+	s.next = time.Now().Add(time.Hour)
+	dueAfter := func(freed uint64) bool {
+		for { // until no other test has changed the free space meanwhile
+			room := roomFor(g)
+			s.room = room - min(room, freed)
+			if due := s.due(g); roomFor(g) == room {
+				return due
+			}
+		}
+	}
+	if dueAfter(0) {
 		t.Error("an attempt is due before its time although no space was freed")
 	}
-	s.room = 0
-	if !s.due(g) {
+	if !dueAfter(roomGrown) {
 		t.Error("no attempt is due although space was freed")
 	}
 }
