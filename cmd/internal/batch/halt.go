@@ -11,7 +11,7 @@ const haltNote = "halt.json"
 type halt struct {
 	Restarts int    `json:"restarts"` // see batchScript.claimed
 	Script   string `json:"script"`   // see batchScript.process
-	Requeued bool   `json:"requeued"` // so its end does not matter
+	Requeued bool   `json:"requeued"` // which a script that traps SIGTERM outlives
 }
 
 // noteHalt writes the note. name is that of the list.
@@ -30,7 +30,10 @@ func (s batchScript) noteHalt(name string, requeued bool) error {
 // isHalted reports whether no further command of this attempt may begin.
 func (s *steps) isHalted() bool {
 	h, err := jobstate.Load[halt](s.notes, haltNote)
-	return err == nil && !h.Requeued && h.Restarts == s.claimed && !s.isOther(h.Script)
+	// An attempt that has inherited its count may share it with the next. Under srun there is no process to tell them
+	// apart, but Slurm launches nothing more for an attempt that it has requeued.
+	isNext := s.isOther(h.Script) || h.Requeued && s.process == ""
+	return err == nil && h.Restarts == s.claimed && !isNext
 }
 
 // lacksLast reports whether the attempt before this one has gone through the list, and then come to a further command.

@@ -16,7 +16,15 @@ func TestHalt_StopsOnlyItsOwnAttempt(t *testing.T) {
 		"one after srun":     {next: batchScript{process: "5"}, stops: true},
 		"the next attempt":   {next: batchScript{claimed: 1, restarts: 1}},
 		"a job with that ID": {halted: batchScript{process: "5"}, next: batchScript{process: "6"}},
+		"the next command of a script that outlives its requeue": {
+			halted: batchScript{process: "5"}, requeued: true, next: batchScript{process: "5"}, stops: true,
+		},
+		"one after srun in such a script": {requeued: true, next: batchScript{process: "5"}, stops: true},
 		"the attempt after one that has inherited its count": {
+			halted: batchScript{claimed: 1, process: "5"}, requeued: true,
+			next: batchScript{claimed: 1, restarts: 1, process: "6"},
+		},
+		"srun in such an attempt": {
 			halted: batchScript{claimed: 1}, requeued: true, next: batchScript{claimed: 1, restarts: 1},
 		},
 	} {
