@@ -185,6 +185,40 @@ func TestSlurmRun_BeginsNoCommandAfterOneThatSlurmHasNotAnswered(t *testing.T) {
 	}
 }
 
+// A script that traps SIGTERM outlives its requeue. And a count that the first attempt has inherited is also that of
+// the second, which only Slurm can tell from the first if srun is involved.
+func TestSlurmRun_TellsAScriptThatOutlivesItsRequeueFromTheNextAttempt(t *testing.T) {
+	const (
+		command = "fermata slurm run cluster.yaml --patience 0s"
+		squeue  = `[ -n "$STATE" ] || { echo "Socket timed out" >&2; exit 1; }
+case "$*" in *RestartCnt*) echo $COUNT;; *%T) echo $STATE;; esac`
+		direct, launched = "SLURM_TASK_PID=1", "SLURM_STEP_ID=0"
+	)
+	for name, c := range map[string]struct {
+		first, second, state, count string
+		begins                      bool
+	}{
+		"the same script":             {direct, direct, "COMPLETING", "2", false},
+		"the same step of srun":       {launched, launched, "COMPLETING", "1", false},
+		"a script on a lost node":     {direct, direct, "RUNNING", "2", false},
+		"the next attempt":            {launched, direct, "RUNNING", "1", true},
+		"the next attempt under srun": {direct, launched, "RUNNING", "1", true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			const signals = `(sleep 0.2; kill -TERM $PPID) >/dev/null 2>&1 &`
+			h := newJobHost(t, "17", map[string]string{"squeue": squeue, "scontrol": signals, "srun": "exit 1"})
+			batch := []string{"SLURM_JOB_ID=17", "ENVIRONMENT=BATCH", "SLURM_SUBMIT_DIR=" + h.dir, "SLURM_RESTART_COUNT=1"}
+			if status, notices := h.run(command, append(batch, c.first)...); status != 75 || len(h.calls("scontrol")) != 1 {
+				t.Fatalf("status %d, scontrol %q; want a requeue\n%s", status, h.calls("scontrol"), notices)
+			}
+			status, notices := h.run(command, append(batch, c.second, "STATE="+c.state, "COUNT="+c.count)...)
+			if begins := len(h.calls("srun")) > 0; begins != c.begins || !begins && status != 75 {
+				t.Errorf("status %d, srun %q\n%s", status, h.calls("srun"), notices)
+			}
+		})
+	}
+}
+
 // Slurm signals the processes of a job some time after its requeue, and one after the other.
 func TestSlurmRun_EndsAfterItsScript(t *testing.T) {
 	const signals = `(sleep 0.2; kill -TERM $PPID; sleep 0.2; kill -TERM $SLURM_TASK_PID) >/dev/null 2>&1 &`

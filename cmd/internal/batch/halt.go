@@ -1,6 +1,10 @@
 package batch
 
-import "fermata/cmd/internal/jobstate"
+import (
+	"context"
+
+	"fermata/cmd/internal/jobstate"
+)
 
 // A command to which Slurm has not told its key or the number of its attempt cannot enter the list of steps. But it may
 // have saved work, which a job that goes on to a good end would lose. So it leaves a note beside the list.
@@ -28,12 +32,13 @@ func (s batchScript) noteHalt(name string, requeued bool) error {
 }
 
 // isHalted reports whether no further command of this attempt may begin.
-func (s *steps) isHalted() bool {
+func (s *steps) isHalted(ctx context.Context) bool {
 	h, err := jobstate.Load[halt](s.notes, haltNote)
-	// An attempt that has inherited its count may share it with the next. Under srun there is no process to tell them
-	// apart, but Slurm launches nothing more for an attempt that it has requeued.
-	isNext := s.isOther(h.Script) || h.Requeued && s.process == ""
-	return err == nil && h.Restarts == s.claimed && !isNext
+	if err != nil || h.Restarts != s.claimed || s.isOther(h.Script) {
+		return false
+	}
+	// An attempt that has inherited its count may share it with a later one, and under srun no process tells them apart.
+	return !h.Requeued || !s.isCurrent(ctx)
 }
 
 // lacksLast reports whether the attempt before this one has gone through the list, and then come to a further command.

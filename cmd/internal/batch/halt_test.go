@@ -8,29 +8,18 @@ import (
 
 func TestHalt_StopsOnlyItsOwnAttempt(t *testing.T) {
 	for name, c := range map[string]struct {
-		halted, next    batchScript
-		requeued, stops bool
+		halted, next batchScript
+		stops        bool
 	}{
 		"the next command":   {halted: batchScript{process: "5"}, next: batchScript{process: "5"}, stops: true},
 		"one that srun runs": {halted: batchScript{process: "5"}, stops: true},
 		"one after srun":     {next: batchScript{process: "5"}, stops: true},
 		"the next attempt":   {next: batchScript{claimed: 1, restarts: 1}},
 		"a job with that ID": {halted: batchScript{process: "5"}, next: batchScript{process: "6"}},
-		"the next command of a script that outlives its requeue": {
-			halted: batchScript{process: "5"}, requeued: true, next: batchScript{process: "5"}, stops: true,
-		},
-		"one after srun in such a script": {requeued: true, next: batchScript{process: "5"}, stops: true},
-		"the attempt after one that has inherited its count": {
-			halted: batchScript{claimed: 1, process: "5"}, requeued: true,
-			next: batchScript{claimed: 1, restarts: 1, process: "6"},
-		},
-		"srun in such an attempt": {
-			halted: batchScript{claimed: 1}, requeued: true, next: batchScript{claimed: 1, restarts: 1},
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Chdir(t.TempDir())
-			must(t, c.halted.noteHalt("7", c.requeued))
+			must(t, c.halted.noteHalt("7", false))
 			r := attemptOf(t, "7", c.next.restarts, io.Discard)
 			r.steps = &steps{batchScript: c.next}
 			if _, err := r.enterStep(t.Context()); errors.Is(err, errStepPaused) != c.stops || err != nil && !c.stops {

@@ -92,6 +92,7 @@ func (r *runner) runInSlurm(c *cobra.Command, group int) (err error) {
 	}
 	if r.steps != nil {
 		r.steps.restarts = job.Restarts
+		r.steps.isCurrent = func(ctx context.Context) bool { return r.isCurrent(ctx, job) }
 	}
 	if r.request.Key != "" && job.Task != "" {
 		r.request.Key += "-" + job.Task
@@ -154,6 +155,14 @@ func (r *runner) restartsOf(ctx context.Context, job slurm.Job) (restarts int, e
 			"if a wrapper refuses this question, put Slurm's own squeue first in the job's PATH")
 	}
 	return restarts, nil
+}
+
+// isCurrent reports whether Slurm still runs this attempt of a job. Without an answer, it does not.
+func (r *runner) isCurrent(ctx context.Context, job slurm.Job) (current bool) {
+	return r.patiently(ctx, func(ctx context.Context) (err error) {
+		current, err = job.IsCurrent(ctx)
+		return err
+	}) == nil && current
 }
 
 // isSilent reports whether Slurm no longer answers the question for the comment of a job.

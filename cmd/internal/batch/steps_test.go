@@ -16,6 +16,7 @@ func callStep(t *testing.T, restarts int, command string, end step) (step, error
 	r := attemptOf(t, "7", restarts, io.Discard)
 	r.script.Command = []string{command}
 	r.steps = &steps{batchScript: batchScript{dir: ".", restarts: restarts, order: order.Script{Kind: order.Distinct}}}
+	r.steps.claimed = restarts
 	e, err := r.enterStep(t.Context())
 	if err == nil && !e.Ended {
 		r.leaveStep(end)

@@ -54,6 +54,15 @@ func (j Job) OwnRestarts(ctx context.Context) (int, error) {
 	return j.Restarts, err
 }
 
+// IsCurrent reports whether Slurm still runs the attempt that Restarts counts, and has not requeued it.
+func (j Job) IsCurrent(ctx context.Context) (bool, error) {
+	if state, err := j.field(ctx, "%T"); state != "RUNNING" {
+		return false, err
+	}
+	count, known, err := j.number(ctx, "RestartCnt")
+	return err == nil && (!known || count == int64(j.Restarts)), err
+}
+
 // Preempted reports whether Slurm has chosen the job for preemption. Without an answer, it has not.
 func (j Job) Preempted(ctx context.Context) bool {
 	seconds, known, _ := j.number(ctx, "PreemptTime")
