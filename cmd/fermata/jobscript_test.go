@@ -191,18 +191,19 @@ func TestSlurmRun_TellsAScriptThatOutlivesItsRequeueFromTheNextAttempt(t *testin
 	const (
 		command = "fermata slurm run cluster.yaml --patience 0s"
 		squeue  = `[ -n "$STATE" ] || { echo "Socket timed out" >&2; exit 1; }
-case "$*" in *RestartCnt*) echo $COUNT;; *%T) echo $STATE;; esac`
+case "$*" in *RestartCnt*) echo $COUNT;; *%T) [ $STATE != silent ] || STATE= exec "$0"; echo $STATE;; esac`
 		direct, launched = "SLURM_TASK_PID=1", "SLURM_STEP_ID=0"
 	)
 	for name, c := range map[string]struct {
 		first, second, state, count string
-		begins                      bool
+		begins, requeues            bool
 	}{
-		"the same script":             {direct, direct, "COMPLETING", "2", false},
-		"the same step of srun":       {launched, launched, "COMPLETING", "1", false},
-		"a script on a lost node":     {direct, direct, "RUNNING", "2", false},
-		"the next attempt":            {launched, direct, "RUNNING", "1", true},
-		"the next attempt under srun": {direct, launched, "RUNNING", "1", true},
+		"the same script":              {direct, direct, "COMPLETING", "2", false, false},
+		"the same step of srun":        {launched, launched, "COMPLETING", "1", false, false},
+		"a script on a lost node":      {direct, direct, "RUNNING", "2", false, false},
+		"the next attempt":             {launched, direct, "RUNNING", "1", true, true},
+		"the next attempt under srun":  {direct, launched, "RUNNING", "1", true, true},
+		"an attempt without an answer": {launched, launched, "silent", "1", false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			const signals = `(sleep 0.2; kill -TERM $PPID) >/dev/null 2>&1 &`
@@ -212,8 +213,9 @@ case "$*" in *RestartCnt*) echo $COUNT;; *%T) echo $STATE;; esac`
 				t.Fatalf("status %d, scontrol %q; want a requeue\n%s", status, h.calls("scontrol"), notices)
 			}
 			status, notices := h.run(command, append(batch, c.second, "STATE="+c.state, "COUNT="+c.count)...)
-			if begins := len(h.calls("srun")) > 0; begins != c.begins || !begins && status != 75 {
-				t.Errorf("status %d, srun %q\n%s", status, h.calls("srun"), notices)
+			begins, requeues := len(h.calls("srun")) > 0, len(h.calls("scontrol")) > 1
+			if begins != c.begins || requeues != c.requeues || status != 75 {
+				t.Errorf("status %d, srun %q, scontrol %q\n%s", status, h.calls("srun"), h.calls("scontrol"), notices)
 			}
 		})
 	}

@@ -32,13 +32,14 @@ func (s batchScript) noteHalt(name string, requeued bool) error {
 }
 
 // isHalted reports whether no further command of this attempt may begin.
-func (s *steps) isHalted(ctx context.Context) bool {
+func (s *steps) isHalted(ctx context.Context) (bool, error) {
 	h, err := jobstate.Load[halt](s.notes, haltNote)
-	if err != nil || h.Restarts != s.claimed || s.isOther(h.Script) {
-		return false
+	if matches := err == nil && h.Restarts == s.claimed && !s.isOther(h.Script); !matches || !h.Requeued {
+		return matches, nil
 	}
 	// An attempt that has inherited its count may share it with a later one, and under srun no process tells them apart.
-	return !h.Requeued || !s.isCurrent(ctx)
+	current, err := s.isCurrent(ctx)
+	return !current, err
 }
 
 // lacksLast reports whether the attempt before this one has gone through the list, and then come to a further command.

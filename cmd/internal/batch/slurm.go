@@ -92,7 +92,7 @@ func (r *runner) runInSlurm(c *cobra.Command, group int) (err error) {
 	}
 	if r.steps != nil {
 		r.steps.restarts = job.Restarts
-		r.steps.isCurrent = func(ctx context.Context) bool { return r.isCurrent(ctx, job) }
+		r.steps.isCurrent = func(ctx context.Context) (bool, error) { return r.isCurrent(ctx, job) }
 	}
 	if r.request.Key != "" && job.Task != "" {
 		r.request.Key += "-" + job.Task
@@ -157,12 +157,17 @@ func (r *runner) restartsOf(ctx context.Context, job slurm.Job) (restarts int, e
 	return restarts, nil
 }
 
-// isCurrent reports whether Slurm still runs this attempt of a job. Without an answer, it does not.
-func (r *runner) isCurrent(ctx context.Context, job slurm.Job) (current bool) {
-	return r.patiently(ctx, func(ctx context.Context) (err error) {
+// isCurrent reports whether Slurm still runs this attempt of a job. Without an answer, it gives up.
+func (r *runner) isCurrent(ctx context.Context, job slurm.Job) (current bool, err error) {
+	err = r.patiently(ctx, func(ctx context.Context) (err error) {
 		current, err = job.IsCurrent(ctx)
 		return err
-	}) == nil && current
+	})
+	if err != nil {
+		err = fault.Wrap(fault.Unavailable, err, "ask whether the job still runs")
+		return false, r.giveUp(ctx, err, slurm.Passing(err))
+	}
+	return current, nil
 }
 
 // isSilent reports whether Slurm no longer answers the question for the comment of a job.

@@ -43,8 +43,8 @@ type batchScript struct {
 	order    order.Script
 	// known returns the IDs of all jobs of the user that may still run. It is nil if that cannot be found out.
 	known func(context.Context) ([]string, error)
-	// isCurrent reports whether the batch system confirms that it has not requeued this attempt.
-	isCurrent func(context.Context) bool
+	// isCurrent reports whether the batch system has not requeued this attempt. Its error ends the command.
+	isCurrent func(context.Context) (bool, error)
 }
 
 // isOther reports whether a process is known not to be that of this script.
@@ -302,7 +302,9 @@ func (r *runner) enterStep(ctx context.Context) (step, error) {
 	if err := s.open(prefix + r.id); err != nil {
 		return step{}, fault.Wrap(fault.ClassOf(err), err, "read the steps of the job")
 	}
-	if s.isHalted(ctx) {
+	if halted, err := s.isHalted(ctx); err != nil {
+		return step{}, err
+	} else if halted {
 		return step{}, fmt.Errorf("%w; if an earlier job has had this ID instead, remove %s", errStepPaused, s.notes.Path(""))
 	}
 	if s.isOvertaken() {
