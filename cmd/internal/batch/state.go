@@ -130,9 +130,13 @@ func destinationsOf(stdout, stderr io.Writer, launched bool) destinations {
 
 // openStreams continues the job's output. For a command, that is its two streams, and otherwise the consoles.
 func (r *runner) openStreams(notes *jobstate.Dir, prefix string) {
+	job := r.id
+	if r.local { // its runs have no logs of their own, so any file is to hold the whole output
+		job = r.key
+	}
 	open := func(name string, to transcript.Destination) *transcript.Transcript {
 		return transcript.Open(transcript.Config{
-			Notes: notes, Name: prefix + name, To: to, Job: r.id, Requeued: r.requeued, Notice: r.env.Notice,
+			Notes: notes, Name: prefix + name, To: to, Job: job, Requeued: r.requeued, Notice: r.env.Notice,
 		})
 	}
 	if r.script.Command == nil {

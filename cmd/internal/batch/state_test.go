@@ -191,6 +191,25 @@ func TestStreams_AreRepeatedToThePipeOfAScript(t *testing.T) {
 	}
 }
 
+// A loop of equal commands that is repeated continues its saved turn in its first, whose file is another.
+func TestStreams_AreWholeInEachFileOnAWorkstation(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for restarts, name := range []string{"out.2", "out.1"} {
+		f, err := os.Create(name)
+		must(t, err)
+		r := attemptOf(t, "local-"+name, restarts, f)
+		if r.local, r.script.Command = true, []string{"solve"}; restarts == 0 {
+			r.prints(t, "row\n")
+		} else {
+			must(t, r.began(true))
+		}
+		must(t, errors.Join(r.closeStreams(), f.Close()))
+		if got, err := os.ReadFile(name); string(got) != "row\n" {
+			t.Errorf("%s has %q, %v", name, got, err)
+		}
+	}
+}
+
 func TestConclude_BoundsTheAttemptsOnNodesThatAreTooSmall(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for n := range maxCramped + 2 {
