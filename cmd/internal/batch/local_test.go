@@ -5,6 +5,7 @@ import (
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/batch/order"
+	"fermata/protocol/fault"
 )
 
 // Otherwise the first turn of a loop continues the turn that was interrupted, and takes its result.
@@ -23,4 +24,18 @@ func TestLocalRun_TellsTheTurnsOfALoopApart(t *testing.T) {
 	if a != b || a == c {
 		t.Errorf("the first turn is noted as %q and %q, and the second as %q", a, b, c)
 	}
+}
+
+// After Ctrl-C, a loop goes on with its next turn, which would end well without having run.
+func TestLocalRun_ContinuesAKeyOnlyWithTheSameArguments(t *testing.T) {
+	r := &runner{env: &app.Env{Getenv: func(string) string { return "" }}, containers: &containers{}, local: true}
+	r.own.keyGiven, r.script.Command = true, []string{"./solve", "1"}
+	r.own.given = r.given(nil)
+	must(t, r.mayContinue())
+	r.script.Command[1] = "2"
+	if _, err := r.compareLocal(); fault.ClassOf(err) != fault.Mismatch {
+		t.Errorf("another command continues the key: %v", err)
+	}
+	r.script.Abandon = true
+	must(t, r.mayContinue())
 }

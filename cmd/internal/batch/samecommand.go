@@ -2,6 +2,7 @@ package batch
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 
 	"fermata/cmd/internal/batch/given"
@@ -15,8 +16,11 @@ import (
 // continue the saved command would give them the results of the old one. So a run notes what it was given. The note
 // lies with the checkpoints, because a key finds those from any directory.
 
-// turnGiven is the entry that names the turn of a loop.
-const turnGiven = "$" + order.Variable
+// The entries that tell the turns of a loop apart.
+const (
+	turnGiven = "$" + order.Variable
+	lineGiven = "the command line"
+)
 
 // given returns what this run has. before is the note of an earlier one, or nil.
 func (r *runner) given(before given.Digests) given.Digests {
@@ -27,6 +31,7 @@ func (r *runner) given(before given.Digests) given.Digests {
 	if turn := r.env.Getenv(order.Variable); turn != "" { // guests do not inherit it
 		g[turnGiven] = fmt.Sprintf("%+q", turn)
 	}
+	g[lineGiven] = fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", s.Command)))
 	g["the image"] = fmt.Sprintf("%+q", r.containers.now.images())
 	g["the standard input"], _ = s.Stdin.Digest() // then it differs
 	return g
@@ -53,7 +58,7 @@ func (r *runner) recallGiven(site *private.Site) (err error) {
 }
 
 // compareLocal refuses to continue a command that was given other things. If the user has named its key, it refuses
-// only another turn of a loop, and otherwise returns what has changed.
+// only another command or turn of a loop, and otherwise returns what has changed.
 func (r *runner) compareLocal() (changed string, err error) {
 	before := r.own.given
 	if !r.local || r.script.Abandon || before == nil {
@@ -64,6 +69,10 @@ func (r *runner) compareLocal() (changed string, err error) {
 		return "", fault.WithHint(
 			fault.New(fault.Mismatch, "the key belongs to a saved command whose %s was %s, not %s", order.Variable, was, is),
 			"give each turn its own --key, skip the turns before the saved one, or add --fresh to discard it")
+	}
+	if r.own.keyGiven && before[lineGiven] != now[lineGiven] {
+		return "", fault.WithHint(fault.New(fault.Mismatch, "the key belongs to a saved command with another command line"),
+			"repeat that command to continue it, give this one its own --key, or add --fresh to discard the saved one")
 	}
 	names := now.Changed(before)
 	if len(names) == 0 {
