@@ -60,13 +60,18 @@ func (r *runner) keyOfCommand() string {
 	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = resolved
 	}
+	s := &r.script
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %s %q", dir, s.container.Image, r.line(), r.env.Getenv(order.Variable)))
+	program := remote.JobID(fmt.Sprintf("%.20s", path.Base(s.Command[0])))
+	return strings.TrimLeft(fmt.Sprintf("%s-%x", program, sum[:6]), "-")
+}
+
+// line returns what the command line says about the work, apart from the image.
+func (r *runner) line() []byte {
 	input := ""
 	if info, err := os.Stat("/proc/self/fd/0"); err == nil && info.Mode().IsRegular() {
 		input = fileOf("0")
 	}
 	s := &r.script
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q %q %q %q", dir, s.container.Image, s.container.App,
-		s.Command, s.binds, r.apptainer.words(), input, r.env.Getenv(order.Variable)))
-	program := remote.JobID(fmt.Sprintf("%.20s", path.Base(s.Command[0])))
-	return strings.TrimLeft(fmt.Sprintf("%s-%x", program, sum[:6]), "-")
+	return fmt.Appendf(nil, "%q %q %q %q %q", s.container.App, s.Command, s.binds, r.apptainer.words(), input)
 }

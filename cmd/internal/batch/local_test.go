@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"os"
 	"testing"
 
 	"fermata/cmd/internal/app"
@@ -27,15 +28,21 @@ func TestLocalRun_TellsTheTurnsOfALoopApart(t *testing.T) {
 }
 
 // After Ctrl-C, a loop goes on with its next turn, which would end well without having run.
-func TestLocalRun_ContinuesAKeyOnlyWithTheSameArguments(t *testing.T) {
-	r := &runner{env: &app.Env{Getenv: func(string) string { return "" }}, containers: &containers{}, local: true}
-	r.own.keyGiven, r.script.Command = true, []string{"./solve", "1"}
-	r.own.given = r.given(nil)
-	must(t, r.mayContinue())
-	r.script.Command[1] = "2"
-	if _, err := r.compareLocal(); fault.ClassOf(err) != fault.Mismatch {
-		t.Errorf("another command continues the key: %v", err)
+func TestLocalRun_ContinuesAKeyOnlyWithTheSameCommandLine(t *testing.T) {
+	for name, change := range map[string]func(*runner){
+		"an argument": func(r *runner) { r.script.Command[1] = "2" },
+		"--env":       func(r *runner) { r.apptainer.env = []string{"CASE=2"} },
+		"--bind":      func(r *runner) { r.script.binds = []string{"case2:/data"} },
+	} {
+		r := &runner{env: &app.Env{Getenv: os.Getenv}, apptainer: &apptainer{}, containers: &containers{}, local: true}
+		r.own.keyGiven, r.script.Command = true, []string{"./solve", "1"}
+		r.own.given = r.given(nil)
+		must(t, r.mayContinue())
+		change(r)
+		if _, err := r.compareLocal(); fault.ClassOf(err) != fault.Mismatch {
+			t.Errorf("a command that differs in %s continues the key: %v", name, err)
+		}
+		r.script.Abandon = true
+		must(t, r.mayContinue())
 	}
-	r.script.Abandon = true
-	must(t, r.mayContinue())
 }

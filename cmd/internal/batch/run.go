@@ -248,6 +248,9 @@ func (r *runner) conclude(ctx context.Context, result attempt.Result, err error)
 		r.env.Notice("%v", err)
 		result, err = attempt.Result{Outcome: attempt.Paused}, nil
 	}
+	if r.local && fault.ClassOf(err) == fault.Mismatch { // the saved output is that of another command
+		r.streams = nil
+	}
 	finished := result.Outcome == attempt.Finished
 	switch lost := r.closeStreams(); {
 	case len(r.streams) == 0:

@@ -31,7 +31,7 @@ func (r *runner) given(before given.Digests) given.Digests {
 	if turn := r.env.Getenv(order.Variable); turn != "" { // guests do not inherit it
 		g[turnGiven] = fmt.Sprintf("%+q", turn)
 	}
-	g[lineGiven] = fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", s.Command)))
+	g[lineGiven] = fmt.Sprintf("%x", sha256.Sum256(r.line()))
 	g["the image"] = fmt.Sprintf("%+q", r.containers.now.images())
 	g["the standard input"], _ = s.Stdin.Digest() // then it differs
 	return g

@@ -14,6 +14,7 @@ import (
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/attempt"
 	"fermata/cmd/internal/jobstate"
+	"fermata/protocol/fault"
 )
 
 func must(t *testing.T, err error) {
@@ -194,18 +195,26 @@ func TestStreams_AreRepeatedToThePipeOfAScript(t *testing.T) {
 // A loop of equal commands that is repeated continues its saved turn in its first, whose file is another.
 func TestStreams_AreWholeInEachFileOnAWorkstation(t *testing.T) {
 	t.Chdir(t.TempDir())
-	for restarts, name := range []string{"out.2", "out.1"} {
-		f, err := os.Create(name)
+	for run, c := range []struct {
+		file, want string
+		refusal    error
+	}{
+		{file: "out.2", want: "row\n"},
+		{file: "out.3", refusal: fault.New(fault.Mismatch, "another standard input")},
+		{file: "out.1", want: "row\n"},
+	} {
+		f, err := os.Create(c.file)
 		must(t, err)
-		r := attemptOf(t, "local-"+name, restarts, f)
-		if r.local, r.script.Command = true, []string{"solve"}; restarts == 0 {
+		r := attemptOf(t, "local-"+c.file, run, f)
+		if r.local, r.script.Command = true, []string{"solve"}; run == 0 {
 			r.prints(t, "row\n")
 		} else {
 			must(t, r.began(true))
 		}
-		must(t, errors.Join(r.closeStreams(), f.Close()))
-		if got, err := os.ReadFile(name); string(got) != "row\n" {
-			t.Errorf("%s has %q, %v", name, got, err)
+		ended := r.conclude(t.Context(), attempt.Result{Outcome: attempt.Paused}, c.refusal)
+		must(t, f.Close())
+		if got, err := os.ReadFile(c.file); string(got) != c.want {
+			t.Errorf("%s has %q, %v; the run has ended with: %v", c.file, got, err, ended)
 		}
 	}
 }
