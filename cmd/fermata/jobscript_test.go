@@ -203,6 +203,7 @@ case "$*" in *RestartCnt*) echo $COUNT;; *%T) [ $STATE != silent ] || STATE= exe
 		"a script on a lost node":      {direct, direct, "RUNNING", "2", false, false},
 		"the next attempt":             {launched, direct, "RUNNING", "1", true, true},
 		"the next attempt under srun":  {direct, launched, "RUNNING", "1", true, true},
+		"both attempts under srun":     {launched, launched, "RUNNING", "1", true, true},
 		"an attempt without an answer": {launched, launched, "silent", "1", false, true},
 	} {
 		t.Run(name, func(t *testing.T) {

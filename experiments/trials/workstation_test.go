@@ -206,7 +206,7 @@ func TestLong_Workstation_TheSameCommandContinues(t *testing.T) {
 		t.Error("a killed job has left nothing for the next to remove")
 	}
 	w.openGate()
-	w.begin(emulated...).ends(3, `(?s)restarted.*\nbegun\n.*ended\n`) // in a new file
+	w.begin(emulated...).ends(3, `(?s)restarted.*\nbegun\n(.*\n)?ended\n`) // in a new file
 	w.wantLog("begun\nended\n")
 }
 
