@@ -27,16 +27,17 @@ type workstation struct {
 	dir, user string
 	variable  string // that its commands get, as NAME=VALUE
 	in        string // the directory in which they start, below dir
+	piped     string // their standard input; empty: they have none
 }
 
 // workstationScript waits for a file that its user makes.
-const workstationScript = `echo begun | tee -a log
+const workstationScript = `cat >/dev/null; echo begun | tee -a log
 until [ -e "$HOME/gates/open" ]; do sleep 0.2; done
 echo ended | tee -a log; exit 3`
 
 func newWorkstation(t *testing.T, user int) workstation {
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.Tools)
-	w := workstation{t, t.TempDir(), strconv.Itoa(user), "TMUX=one", "home/case"}
+	w := workstation{t, t.TempDir(), strconv.Itoa(user), "TMUX=one", "home/case", ""}
 	fermata := fermataBinary(t)
 	building.Lock()
 	_, err := containers.Provide(t.Context(), fermata, mustrun.GuestDir(t))
@@ -130,7 +131,9 @@ exec setpriv --reuid=$u --regid=$u --clear-groups env -i --default-signal \
 	https_proxy=http://127.0.0.1:9 FERMATA_CONTAINER_KERNEL="$0/vmlinuz" "$0/fermata" run "$@" "$0/image" sh /job.sh`
 	cmd := exec.Command("sh", append([]string{"-ec", script, w.dir, w.user, w.variable, w.in}, flags...)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS, Setpgid: true}
-	cmd.Stdout, cmd.Stderr = file, file
+	if cmd.Stdout, cmd.Stderr = file, file; w.piped != "" {
+		cmd.Stdin = strings.NewReader(w.piped)
+	}
 	w.check(errors.Join(cmd.Start(), file.Close()))
 	r := localRun{w, cmd, file.Name(), make(chan struct{})}
 	go func() {
@@ -252,14 +255,20 @@ func TestLong_Workstation_MeetsTrouble(t *testing.T) {
 func TestLong_Workstation_KeepsTurnsApart(t *testing.T) {
 	w := newWorkstation(t, 61744)
 	keyed := append([]string{"--key=sim"}, emulated...)
-	w.variable = "FERMATA_STEP=2"
+	w.variable, w.piped = "FERMATA_STEP=2", "2\n"
 	w.begin(keyed...).prints("begun\n").gets(syscall.SIGINT).ends(paused, "took ")
 	w.openGate()
 	w.variable = "FERMATA_STEP=1"
 	for _, w.in = range []string{"home/gates", "home/case"} { // a key is the same in each directory
 		w.begin(keyed...).ends(fault.Mismatch.ExitCode(), `^fermata: [^\n]*FERMATA_STEP was "2"`)
 	}
-	w.variable = "FERMATA_STEP=2"
+	w.variable = "APPTAINER_BIND=" + w.dir + "/home/gates:/data"
+	w.begin(keyed...).ends(fault.Mismatch.ExitCode(), `^fermata: [^\n]*another command line`)
+	w.variable, w.in = "FERMATA_STEP=2", "home/gates"
+	w.begin(keyed...).ends(fault.Mismatch.ExitCode(), `^fermata: [^\n]*saved in "[^"]*/home/case"`)
+	w.in, w.piped = "home/case", "1\n"
+	w.begin(keyed...).ends(fault.Mismatch.ExitCode(), `has got another standard input`)
+	w.piped = "" // whoever names the key need not repeat a pipe that has ended
 	w.begin(keyed...).ends(3, `(?s)restarted.*\nended\n`)
 }
 

@@ -47,6 +47,9 @@ directory continues it.
 
 ` + ownText
 
+// bindVariables stand for --bind.
+var bindVariables = []string{"SINGULARITY_BINDPATH", "SINGULARITY_BIND", "APPTAINER_BINDPATH", "APPTAINER_BIND"}
+
 // apptainer is what "fermata run" has beyond the other commands that run a job.
 type apptainer struct {
 	capture.Options
@@ -165,7 +168,7 @@ func (a *apptainer) surround(ctx context.Context, op *verb.Operator, s *script) 
 			binds = append(binds, b)
 		}
 	}
-	for _, name := range []string{"SINGULARITY_BINDPATH", "SINGULARITY_BIND", "APPTAINER_BINDPATH", "APPTAINER_BIND"} {
+	for _, name := range bindVariables {
 		more, err := share.ParseBinds(op.Env.Getenv(name), s.HostDir)
 		if err != nil {
 			return nil, fault.Wrap(fault.Invalid, err, "%s", name)

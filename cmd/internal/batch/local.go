@@ -7,13 +7,14 @@ import (
 	"fmt"
 	"os"
 	"path"
-	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/batch/given"
 	"fermata/cmd/internal/batch/order"
 	"fermata/cmd/internal/jobstate"
 	"fermata/cmd/internal/private"
@@ -35,7 +36,7 @@ func (r *runner) runLocally(c *cobra.Command, o otherSystem) error {
 	if o.nodes != 1 || o.launcher != "" || o.requeue != "" {
 		return app.Usagef("--nodes, --launcher and --requeue are for a batch system, and need --job")
 	}
-	r.local, r.own.keyGiven, r.script.SamePipe = true, o.key != "", o.key == ""
+	r.local, r.own.keyGiven = true, o.key != ""
 	if r.id, r.key = "local-"+strings.ToLower(rand.Text()[:8]), o.key; o.key == "" {
 		r.key = r.keyOfCommand()
 	}
@@ -57,11 +58,8 @@ func (r *runner) runLocally(c *cobra.Command, o otherSystem) error {
 // flags that only say how the command is to be run, so that a run which adds one does not begin anew.
 func (r *runner) keyOfCommand() string {
 	dir, _ := os.Getwd() // the job fails later
-	if resolved, err := filepath.EvalSymlinks(dir); err == nil {
-		dir = resolved
-	}
-	s := &r.script
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %s %q", dir, s.container.Image, r.line(), r.env.Getenv(order.Variable)))
+	s, turn := &r.script, r.env.Getenv(order.Variable)
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %s %q", given.Resolved(dir), s.container.Image, r.line(), turn))
 	program := remote.JobID(fmt.Sprintf("%.20s", path.Base(s.Command[0])))
 	return strings.TrimLeft(fmt.Sprintf("%s-%x", program, sum[:6]), "-")
 }
@@ -72,6 +70,11 @@ func (r *runner) line() []byte {
 	if info, err := os.Stat("/proc/self/fd/0"); err == nil && info.Mode().IsRegular() {
 		input = fileOf("0")
 	}
-	s := &r.script
-	return fmt.Appendf(nil, "%q %q %q %q %q", s.container.App, s.Command, s.binds, r.apptainer.words(), input)
+	s, binds := &r.script, slices.Clone(r.script.binds)
+	for _, name := range bindVariables {
+		if list := r.env.Getenv(name); list != "" {
+			binds = append(binds, list)
+		}
+	}
+	return fmt.Appendf(nil, "%q %q %q %q %q", s.container.App, s.Command, binds, r.apptainer.words(), input)
 }

@@ -1,11 +1,15 @@
 package batch
 
 import (
+	"errors"
 	"os"
+	"strings"
 	"testing"
 
 	"fermata/cmd/internal/app"
 	"fermata/cmd/internal/batch/order"
+	"fermata/cmd/internal/share"
+	"fermata/cmd/internal/surroundings"
 	"fermata/protocol/fault"
 )
 
@@ -21,9 +25,9 @@ func TestLocalRun_TellsTheTurnsOfALoopApart(t *testing.T) {
 	if a, b, c := first.keyOfCommand(), again.keyOfCommand(), second.keyOfCommand(); a != b || a == c {
 		t.Errorf("the first turn has the keys %s and %s, and the second %s", a, b, c)
 	}
-	a, b, c := first.given(nil)[turnGiven], again.given(nil)[turnGiven], second.given(nil)[turnGiven]
-	if a != b || a == c {
-		t.Errorf("the first turn is noted as %q and %q, and the second as %q", a, b, c)
+	saved := first.given(nil)
+	if same, other := again.given(nil).CheckTurn(saved), second.given(nil).CheckTurn(saved); same != nil || other == nil {
+		t.Errorf("the saved turn gets %v, and the second %v", same, other)
 	}
 }
 
@@ -33,9 +37,13 @@ func TestLocalRun_ContinuesAKeyOnlyWithTheSameCommandLine(t *testing.T) {
 		"an argument": func(r *runner) { r.script.Command[1] = "2" },
 		"--env":       func(r *runner) { r.apptainer.env = []string{"CASE=2"} },
 		"--bind":      func(r *runner) { r.script.binds = []string{"case2:/data"} },
+		"$APPTAINER_BIND": func(r *runner) {
+			r.env.Getenv = func(name string) string { return map[string]string{"APPTAINER_BIND": "case2:/data"}[name] }
+		},
+		"its directory": func(r *runner) { r.script.HostDir = t.TempDir() },
 	} {
 		r := &runner{env: &app.Env{Getenv: os.Getenv}, apptainer: &apptainer{}, containers: &containers{}, local: true}
-		r.own.keyGiven, r.script.Command = true, []string{"./solve", "1"}
+		r.own.keyGiven, r.script.Command, r.script.HostDir = true, []string{"./solve", "1"}, t.TempDir()
 		r.own.given = r.given(nil)
 		must(t, r.mayContinue())
 		change(r)
@@ -44,5 +52,25 @@ func TestLocalRun_ContinuesAKeyOnlyWithTheSameCommandLine(t *testing.T) {
 		}
 		r.script.Abandon = true
 		must(t, r.mayContinue())
+	}
+}
+
+// Each of these gives a turn of a loop other files under the same names.
+func TestLocalRun_NoticesWhereItsPathsLead(t *testing.T) {
+	link := t.TempDir() + "/current"
+	must(t, os.Symlink(t.TempDir(), link))
+	for name, change := range map[string]func(*runner){
+		"$HOME":     func(r *runner) { r.script.Surroundings.User.Home = "/case2" },
+		"the binds": func(*runner) { must(t, errors.Join(os.Remove(link), os.Symlink(t.TempDir(), link))) },
+	} {
+		r := &runner{env: &app.Env{Getenv: os.Getenv}, apptainer: &apptainer{}, containers: &containers{}, local: true}
+		r.script.Surroundings.User = &surroundings.User{Home: "/case1"}
+		r.script.bound = []share.Bind{{Source: link, At: "/data"}}
+		r.own.given = r.given(nil)
+		must(t, r.mayContinue())
+		change(r)
+		if err := r.mayContinue(); fault.ClassOf(err) != fault.Mismatch || !strings.Contains(err.Error(), name) {
+			t.Errorf("after a change of %s: %v", name, err)
+		}
 	}
 }

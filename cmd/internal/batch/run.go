@@ -190,6 +190,7 @@ func (r *runner) run(ctx context.Context) (err error) {
 			return err
 		}
 		defer r.script.Stdin.Close()
+		r.script.SamePipe = r.needsSamePipe()
 	}
 	held, turn, refusal := r.takeTurn() // mistakes in the command line are reported first
 	if refusal != nil {

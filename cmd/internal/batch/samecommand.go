@@ -2,7 +2,6 @@ package batch
 
 import (
 	"context"
-	"crypto/sha256"
 	"fmt"
 
 	"fermata/cmd/internal/batch/given"
@@ -16,22 +15,17 @@ import (
 // continue the saved command would give them the results of the old one. So a run notes what it was given. The note
 // lies with the checkpoints, because a key finds those from any directory.
 
-// The entries that tell the turns of a loop apart.
-const (
-	turnGiven = "$" + order.Variable
-	lineGiven = "the command line"
-)
-
 // given returns what this run has. before is the note of an earlier one, or nil.
 func (r *runner) given(before given.Digests) given.Digests {
 	s, g := &r.script, given.Digests{}
 	g.AddVariables(s.Surroundings.Inherited)
 	g.AddVariables(s.Surroundings.Evaluated)
 	g.AddFiles(s.Command, string(s.Surroundings.Dir), s.bound, before)
-	if turn := r.env.Getenv(order.Variable); turn != "" { // guests do not inherit it
-		g[turnGiven] = fmt.Sprintf("%+q", turn)
+	g.AddBinds(s.bound)
+	if user := s.Surroundings.User; user != nil {
+		g["$HOME"] = fmt.Sprintf("%+q", given.Resolved(string(user.Home)))
 	}
-	g[lineGiven] = fmt.Sprintf("%x", sha256.Sum256(r.line()))
+	g.AddTurn(r.env.Getenv(order.Variable), s.HostDir, r.line()) // guests do not inherit that variable
 	g["the image"] = fmt.Sprintf("%+q", r.containers.now.images())
 	g["the standard input"], _ = s.Stdin.Digest() // then it differs
 	return g
@@ -65,14 +59,8 @@ func (r *runner) compareLocal() (changed string, err error) {
 		return "", nil
 	}
 	now := r.given(before)
-	if was, is := before[turnGiven], now[turnGiven]; was != "" && is != "" && was != is {
-		return "", fault.WithHint(
-			fault.New(fault.Mismatch, "the key belongs to a saved command whose %s was %s, not %s", order.Variable, was, is),
-			"give each turn its own --key, skip the turns before the saved one, or add --fresh to discard it")
-	}
-	if r.own.keyGiven && before[lineGiven] != now[lineGiven] {
-		return "", fault.WithHint(fault.New(fault.Mismatch, "the key belongs to a saved command with another command line"),
-			"repeat that command to continue it, give this one its own --key, or add --fresh to discard the saved one")
+	if err := now.CheckTurn(before); err != nil {
+		return "", err
 	}
 	names := now.Changed(before)
 	if len(names) == 0 {
@@ -84,6 +72,12 @@ func (r *runner) compareLocal() (changed string, err error) {
 	return "", fault.WithHint(
 		fault.New(fault.Mismatch, "this command has been saved, but these have changed since: %s", changed),
 		"add --fresh to begin anew, or --key "+r.key+" to continue it as it was")
+}
+
+// needsSamePipe reports whether a saved command is continued only with what its pipe has had. Since not every pipe can
+// be repeated, a key without any input continues it, too.
+func (r *runner) needsSamePipe() bool {
+	return r.local && !r.script.Abandon && (!r.own.keyGiven || r.script.Stdin != nil)
 }
 
 // mayContinue is called when saved guests run again.

@@ -274,7 +274,7 @@ func (r *run) resumeInput(ctx context.Context, first Shell) (offset int64, more 
 		}
 		return f.size, true, err
 	}
-	if !r.Requeued {
+	if !r.Requeued && !r.SamePipe {
 		return 0, false, nil
 	}
 	// The signal that has ended the last attempt may have ended the writer of the pipe long before the checkpoint.

@@ -90,6 +90,8 @@ func TestInput_PipeGoesOnInTheNextAttempt(t *testing.T) {
 			r.SamePipe = true
 			refuses("1\n9\n")
 			refuses("1\n")
+			r.Requeued = false // as after a failure
+			refuses("1\n9\n")
 		})
 	}
 }

@@ -84,7 +84,7 @@ type Job struct {
 	Resumed  time.Time     // when this attempt has learnt that its guests run; zero: just now
 
 	Stdin          *Input
-	SamePipe       bool                   // a Requeued command is continued only with the content that its pipe has had
+	SamePipe       bool                   // a command is continued only with the content that its pipe has had
 	Stdout, Stderr *transcript.Transcript // the caller closes them
 	OneStream      bool                   // both lead to one file, so the command gets Stdout twice, to keep their order
 	Previews       *Previews

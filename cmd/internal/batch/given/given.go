@@ -40,6 +40,23 @@ func (d Digests) AddFiles(command []string, dir string, binds []share.Bind, befo
 	}
 }
 
+// AddBinds adds where the binds lead.
+func (d Digests) AddBinds(binds []share.Bind) {
+	sum := sha256.New()
+	for _, b := range binds {
+		sum.Write(fmt.Appendf(nil, "%q", Resolved(b.Source)))
+	}
+	d["the binds"] = fmt.Sprintf("%x", sum.Sum(nil))
+}
+
+// Resolved returns a path without its symbolic links, or as it is if it leads nowhere.
+func Resolved(path string) string {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		return resolved
+	}
+	return path
+}
+
 // Changed returns the names of the entries that differ from those of before. A name may occur twice.
 func (d Digests) Changed(before Digests) []string {
 	names := slices.Concat(slices.Collect(maps.Keys(before)), slices.Collect(maps.Keys(d)))
