@@ -260,8 +260,10 @@ type fed struct {
 // resumeInput skips what the guest has of a pipe, and reports whether it needs more.
 func (r *run) resumeInput(ctx context.Context, first Shell) (offset int64, more bool, _ error) {
 	answer, err := ask(ctx, first, "look at the standard input", "", fedScript)
-	if err != nil || answer == "" {
+	if err != nil {
 		return 0, false, err
+	} else if answer == "" {
+		return 0, false, r.refuseNewPipe(ctx)
 	}
 	var f fed
 	if _, err := fmt.Sscan(answer, &f.ended, &f.size, &f.digest); err != nil {
@@ -282,9 +284,28 @@ func (r *run) resumeInput(ctx context.Context, first Shell) (offset int64, more 
 		err = fault.WithHint(fault.New(fault.Mismatch, "the standard input was cut short in an earlier attempt"), beginAnew)
 	} else if err == nil && r.SamePipe && (r.Stdin.Taken() != f.size || !r.Stdin.beginsWith(f)) {
 		err = fault.WithHint(fault.New(fault.Mismatch, "the saved command has got another standard input"),
-			"give it the same pipe again, or begin anew with --fresh")
+			"give it the same pipe again, continue it with its --key and </dev/null, or begin anew with --fresh")
 	}
 	return 0, false, err
+}
+
+// refuseNewPipe is for a saved command that has no pipe. One that stays silent, as under ssh, only gets a warning.
+func (r *run) refuseNewPipe(ctx context.Context) error {
+	if !r.SamePipe {
+		return nil
+	}
+	soon, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	err := r.Stdin.Await(soon, 1)
+	switch {
+	case r.Stdin.Taken() > 0:
+		return fault.WithHint(fault.New(fault.Mismatch, "the saved command has got no standard input"),
+			"continue it with </dev/null, or begin anew with --fresh")
+	case errors.Is(err, context.DeadlineExceeded):
+		r.Notice("the saved command has no standard input, so it does not get this one; with --fresh, it begins anew")
+		return nil
+	}
+	return err
 }
 
 // feed passes a pipe on from an offset, until it ends or the command has.

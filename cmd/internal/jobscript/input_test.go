@@ -96,6 +96,22 @@ func TestInput_PipeGoesOnInTheNextAttempt(t *testing.T) {
 	}
 }
 
+// The user has forgotten the pipe, interrupts the command, and repeats it with one.
+func TestInput_PipeIsNotIgnoredByACommandWithout(t *testing.T) {
+	t.Parallel()
+	r := newRig(t, "cat; echo done")
+	r.finish(0, "done\n")
+	r.Requeued, r.SamePipe = true, true
+	r.pipe("", false) // as under ssh
+	r.finish(0, "done\n")
+	r.wantNotices("does not get this one", 1)
+	r.pipe("1\n", true)
+	must(t, r.Stdin.Await(t.Context(), 1))
+	if _, err := r.Run(t.Context(), r.guests); fault.ClassOf(err) != fault.Mismatch {
+		t.Errorf("a pipe with data: %v", err)
+	}
+}
+
 func TestInput_PipeDoesNotEndWithASignal(t *testing.T) {
 	t.Parallel()
 	r := newRig(t, "cat; echo ended")
