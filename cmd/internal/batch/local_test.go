@@ -57,15 +57,21 @@ func TestLocalRun_ContinuesAKeyOnlyWithTheSameCommandLine(t *testing.T) {
 
 // Each of these gives a turn of a loop other files under the same names.
 func TestLocalRun_NoticesWhereItsPathsLead(t *testing.T) {
-	link := t.TempDir() + "/current"
-	must(t, os.Symlink(t.TempDir(), link))
+	home := t.TempDir()
+	relink := func(name string) func(*runner) {
+		must(t, os.Symlink(t.TempDir(), home+name))
+		return func(*runner) { must(t, errors.Join(os.Remove(home+name), os.Symlink(t.TempDir(), home+name))) }
+	}
 	for name, change := range map[string]func(*runner){
 		"$HOME":     func(r *runner) { r.script.Surroundings.User.Home = "/case2" },
-		"the binds": func(*runner) { must(t, errors.Join(os.Remove(link), os.Symlink(t.TempDir(), link))) },
+		"/bound":    relink("/bound"),
+		"/argument": relink("/argument"),
+		"/pwd":      relink("/pwd"),
 	} {
 		r := &runner{env: &app.Env{Getenv: os.Getenv}, apptainer: &apptainer{}, containers: &containers{}, local: true}
 		r.script.Surroundings.User = &surroundings.User{Home: "/case1"}
-		r.script.bound = []share.Bind{{Source: link, At: "/data"}}
+		r.script.Command, r.script.Surroundings.Dir = []string{"solve", home + "/argument"}, surroundings.Text(home+"/pwd")
+		r.script.bound = []share.Bind{{Source: home, At: home}, {Source: home + "/bound", At: "/data"}}
 		r.own.given = r.given(nil)
 		must(t, r.mayContinue())
 		change(r)

@@ -40,15 +40,6 @@ func (d Digests) AddFiles(command []string, dir string, binds []share.Bind, befo
 	}
 }
 
-// AddBinds adds where the binds lead.
-func (d Digests) AddBinds(binds []share.Bind) {
-	sum := sha256.New()
-	for _, b := range binds {
-		sum.Write(fmt.Appendf(nil, "%q", Resolved(b.Source)))
-	}
-	d["the binds"] = fmt.Sprintf("%x", sum.Sum(nil))
-}
-
 // Resolved returns a path without its symbolic links, or as it is if it leads nowhere.
 func Resolved(path string) string {
 	if resolved, err := filepath.EvalSymlinks(path); err == nil {
@@ -65,11 +56,13 @@ func (d Digests) Changed(before Digests) []string {
 
 // ofTerminal are the variables that differ between two terminals or logins.
 var ofTerminal = surroundings.Names{
-	"TERM*", "COLORTERM", "COLORFGBG", "LS_COLORS", "COLUMNS", "LINES", "WINDOW*", "STY", "TMUX*", "ZELLIJ*", "SSH_*",
-	"XDG_*", "DBUS_*", "GNOME_*", "GIO_*", "KDE_*", "KONSOLE_*", "KITTY_*", "WEZTERM_*", "ALACRITTY_*", "VSCODE_*",
-	"VTE_VERSION", "SESSION_MANAGER", "SHELL_SESSION_ID", "SYSTEMD_EXEC_PID", "INVOCATION_ID", "JOURNAL_STREAM",
-	"MANAGERPID*", "MEMORY_PRESSURE_*", "GPG_*", "WAYLAND_DISPLAY", "ICEAUTHORITY", "DESKTOP_STARTUP_ID", "MOTD_SHOWN",
-	"SUDO_*", "WT_*", "WSL_INTEROP", "STARSHIP_SESSION_KEY", "ATUIN_*", "MAIL",
+	"TERM", "TERM_PROGRAM*", "TERM_SESSION_ID", "TERMINFO*", "TERMCAP", "TERMINAL", "TERMINAL_EMULATOR", "TERMINATOR_*",
+	"COLORTERM", "COLORFGBG", "LS_COLORS", "COLUMNS", "LINES", "WINDOW", "WINDOWID", "WINDOWPATH", "STY", "TMUX*",
+	"ZELLIJ*", "SSH_*", "XDG_*", "DBUS_*", "GNOME_*", "GIO_*", "KDE_FULL_SESSION", "KDE_SESSION_*",
+	"KDE_APPLICATIONS_AS_SCOPE", "KONSOLE_*", "KITTY_*", "WEZTERM_*", "ALACRITTY_*", "VSCODE_*", "VTE_VERSION",
+	"SESSION_MANAGER", "SHELL_SESSION_ID", "SYSTEMD_EXEC_PID", "INVOCATION_ID", "JOURNAL_STREAM", "MANAGERPID*",
+	"MEMORY_PRESSURE_*", "GPG_*", "WAYLAND_DISPLAY", "ICEAUTHORITY", "DESKTOP_STARTUP_ID", "MOTD_SHOWN", "SUDO_*",
+	"WT_SESSION", "WT_PROFILE_ID", "WSL_INTEROP", "STARSHIP_SESSION_KEY", "ATUIN_*", "MAIL",
 }
 
 // maxDigested bounds the files that are read. Larger ones go by their size and time.
@@ -77,6 +70,9 @@ const maxDigested = 16 << 20
 
 func digestOfFile(path string) string {
 	info, err := os.Stat(path)
+	if err == nil && info.IsDir() && Resolved(path) != path { // all that is known of a directory is where its link leads
+		return fmt.Sprintf("%+q", Resolved(path))
+	}
 	if err != nil || !info.Mode().IsRegular() {
 		return ""
 	}
@@ -92,10 +88,10 @@ func digestOfFile(path string) string {
 }
 
 // namedFiles returns the paths on this machine of the files that a command may name, also within a word such as
-// --input=FILE or a line for a shell, and the sources of its binds. dir is where it starts.
+// --input=FILE or a line for a shell, the sources of its binds, and dir, where it starts.
 func namedFiles(command []string, dir string, binds []share.Bind) (paths []string) {
 	separates := func(c rune) bool { return strings.ContainsRune(" \t\n=,;&|<>()'\"", c) }
-	for _, word := range command {
+	for _, word := range slices.Concat(command, []string{"."}) {
 		for _, name := range append(strings.FieldsFunc(word, separates), word) {
 			if !filepath.IsAbs(name) {
 				name = filepath.Join(dir, name)

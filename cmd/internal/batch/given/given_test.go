@@ -6,7 +6,21 @@ import (
 	"testing"
 
 	"fermata/cmd/internal/share"
+	"fermata/cmd/internal/surroundings"
 )
+
+func TestAddVariables_LeavesOutOnlyThoseOfTheTerminal(t *testing.T) {
+	for name, counts := range map[string]bool{
+		"TERM": false, "TERM_PROGRAM_VERSION": false, "WINDOWID": false, "WT_SESSION": false, "KDE_SESSION_UID": false,
+		"TERMS": true, "TERMINATION_TIME": true, "TERMINAL_VELOCITY": true, "WINDOW_SIZE": true, "WT_SEQ": true,
+		"KDE_BANDWIDTH": true,
+	} {
+		d := Digests{}
+		if d.AddVariables(surroundings.Variables{name: "1"}); len(d) == 1 != counts {
+			t.Errorf("%s is noted as %q", name, d)
+		}
+	}
+}
 
 func TestNamedFiles_FollowsTheBinds(t *testing.T) {
 	binds := []share.Bind{
