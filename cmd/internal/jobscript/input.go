@@ -78,6 +78,7 @@ type Input struct {
 	spool   *os.File // what has been read of it, for guests that go back to a checkpoint; it has no name
 	size    int64    // of spool
 	ended   bool
+	ignored bool       // the user has been told that the command does not get it
 	reading chan piece // gets the result of a read that has begun; nil: none has
 
 	doubted   atomic.Bool  // see Doubt
@@ -291,7 +292,7 @@ func (r *run) resumeInput(ctx context.Context, first Shell) (offset int64, more 
 
 // refuseNewPipe is for a saved command that has no pipe. One that stays silent, as under ssh, only gets a warning.
 func (r *run) refuseNewPipe(ctx context.Context) error {
-	if !r.SamePipe {
+	if !r.SamePipe || r.Stdin == nil || r.Stdin.ignored {
 		return nil
 	}
 	soon, cancel := context.WithTimeout(ctx, time.Second)
@@ -302,6 +303,7 @@ func (r *run) refuseNewPipe(ctx context.Context) error {
 		return fault.WithHint(fault.New(fault.Mismatch, "the saved command has got no standard input"),
 			"continue it with </dev/null, or begin anew with --fresh")
 	case errors.Is(err, context.DeadlineExceeded):
+		r.Stdin.ignored = true
 		r.Notice("the saved command has no standard input, so it does not get this one; with --fresh, it begins anew")
 		return nil
 	}

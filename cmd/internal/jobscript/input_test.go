@@ -104,6 +104,7 @@ func TestInput_PipeIsNotIgnoredByACommandWithout(t *testing.T) {
 	r.Requeued, r.SamePipe = true, true
 	r.pipe("", false) // as under ssh
 	r.finish(0, "done\n")
+	r.finish(0, "done\n") // as after a lost connection
 	r.wantNotices("does not get this one", 1)
 	r.pipe("1\n", true)
 	must(t, r.Stdin.Await(t.Context(), 1))
