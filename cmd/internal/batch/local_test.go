@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"fermata/cmd/internal/app"
+	"fermata/cmd/internal/batch/given"
 	"fermata/cmd/internal/batch/order"
 	"fermata/cmd/internal/share"
 	"fermata/cmd/internal/surroundings"
@@ -55,28 +56,42 @@ func TestLocalRun_ContinuesAKeyOnlyWithTheSameCommandLine(t *testing.T) {
 	}
 }
 
-// Each of these gives a turn of a loop other files under the same names.
+// Each change gives a turn of a loop other files under the same names, unless nothing is to be named.
 func TestLocalRun_NoticesWhereItsPathsLead(t *testing.T) {
-	home := t.TempDir()
 	relink := func(name string) func(*runner) {
-		must(t, os.Symlink(t.TempDir(), home+name))
-		return func(*runner) { must(t, errors.Join(os.Remove(home+name), os.Symlink(t.TempDir(), home+name))) }
+		return func(*runner) { must(t, errors.Join(os.Remove(name), os.Symlink(t.TempDir(), name))) }
 	}
-	for name, change := range map[string]func(*runner){
-		"$HOME":     func(r *runner) { r.script.Surroundings.User.Home = "/case2" },
-		"/bound":    relink("/bound"),
-		"/argument": relink("/argument"),
-		"/pwd":      relink("/pwd"),
+	for name, c := range map[string]struct {
+		change func(*runner)
+		named  string
+	}{
+		"HOME":                {func(r *runner) { r.script.Surroundings.User.Home = "/case2" }, "$HOME"},
+		"a bind":              {relink("bound"), "the binds"},
+		"a bind fewer":        {func(r *runner) { r.script.bound = r.script.bound[:1] }, "the binds"},
+		"an argument":         {relink("work/input"), `the directory "input"`},
+		"--pwd":               {relink("current"), `the directory "."`},
+		"a removed directory": {func(*runner) { must(t, os.Remove("work/input")) }, ""},
+		"another name of the directory": {func(r *runner) {
+			work := given.Resolved(r.script.HostDir)
+			r.script.HostDir, r.script.Surroundings.Dir = work, surroundings.Text(work)
+			r.script.bound = append(r.script.bound, share.Bind{Source: work, At: work})
+		}, ""},
 	} {
+		home := t.TempDir()
+		t.Chdir(home)
+		must(t, errors.Join(os.MkdirAll("work/input", 0o700), os.Mkdir("bound", 0o700)))
+		must(t, errors.Join(os.Symlink("work", "current"), os.Symlink("work", "case")))
 		r := &runner{env: &app.Env{Getenv: os.Getenv}, apptainer: &apptainer{}, containers: &containers{}, local: true}
-		r.script.Surroundings.User = &surroundings.User{Home: "/case1"}
-		r.script.Command, r.script.Surroundings.Dir = []string{"solve", home + "/argument"}, surroundings.Text(home+"/pwd")
-		r.script.bound = []share.Bind{{Source: home, At: home}, {Source: home + "/bound", At: "/data"}}
+		s := &r.script
+		s.Command, s.HostDir = []string{"solve", "input"}, home+"/case"
+		s.Surroundings.Dir = surroundings.Text(home + "/current")
+		s.Surroundings.User = &surroundings.User{Home: "/case1"}
+		s.bound = []share.Bind{{Source: home, At: home}, {Source: home + "/bound", At: "/data"}}
 		r.own.given = r.given(nil)
 		must(t, r.mayContinue())
-		change(r)
-		if err := r.mayContinue(); fault.ClassOf(err) != fault.Mismatch || !strings.Contains(err.Error(), name) {
-			t.Errorf("after a change of %s: %v", name, err)
+		c.change(r)
+		if err := r.mayContinue(); (err == nil) != (c.named == "") || err != nil && !strings.Contains(err.Error(), c.named) {
+			t.Errorf("%s: %v", name, err)
 		}
 	}
 }

@@ -40,14 +40,6 @@ func (d Digests) AddFiles(command []string, dir string, binds []share.Bind, befo
 	}
 }
 
-// Resolved returns a path without its symbolic links, or as it is if it leads nowhere.
-func Resolved(path string) string {
-	if resolved, err := filepath.EvalSymlinks(path); err == nil {
-		return resolved
-	}
-	return path
-}
-
 // Changed returns the names of the entries that differ from those of before. A name may occur twice.
 func (d Digests) Changed(before Digests) []string {
 	names := slices.Concat(slices.Collect(maps.Keys(before)), slices.Collect(maps.Keys(d)))
@@ -70,9 +62,6 @@ const maxDigested = 16 << 20
 
 func digestOfFile(path string) string {
 	info, err := os.Stat(path)
-	if err == nil && info.IsDir() && Resolved(path) != path { // all that is known of a directory is where its link leads
-		return fmt.Sprintf("%+q", Resolved(path))
-	}
 	if err != nil || !info.Mode().IsRegular() {
 		return ""
 	}
@@ -87,25 +76,37 @@ func digestOfFile(path string) string {
 	return fmt.Sprint(info.Size(), " ", info.ModTime().UnixNano())
 }
 
-// namedFiles returns the paths on this machine of the files that a command may name, also within a word such as
-// --input=FILE or a line for a shell, the sources of its binds, and dir, where it starts.
+// namedFiles returns the paths on this machine of the files that a command may name, and the sources of its binds.
+// dir is where it starts.
 func namedFiles(command []string, dir string, binds []share.Bind) (paths []string) {
-	separates := func(c rune) bool { return strings.ContainsRune(" \t\n=,;&|<>()'\"", c) }
-	for _, word := range slices.Concat(command, []string{"."}) {
-		for _, name := range append(strings.FieldsFunc(word, separates), word) {
-			if !filepath.IsAbs(name) {
-				name = filepath.Join(dir, name)
-			}
-			for _, b := range binds {
-				if below, inside := share.Below(b.At, filepath.Clean(name)); inside {
-					paths = append(paths, filepath.Join(b.Source, below))
-				}
-			}
-		}
+	for _, name := range namesIn(command) {
+		paths = append(paths, pathsOf(name, dir, binds)...)
 	}
 	for _, b := range binds {
 		paths = append(paths, b.Source)
 	}
 	slices.Sort(paths)
 	return slices.Compact(paths)
+}
+
+// namesIn returns the words of a command, and the parts of those such as --input=FILE or a line for a shell.
+func namesIn(command []string) (names []string) {
+	separates := func(c rune) bool { return strings.ContainsRune(" \t\n=,;&|<>()'\"", c) }
+	for _, word := range command {
+		names = append(append(names, strings.FieldsFunc(word, separates)...), word)
+	}
+	return names
+}
+
+// pathsOf returns what a name in the guests stands for on this machine, in each bind that it lies in.
+func pathsOf(name, dir string, binds []share.Bind) (paths []string) {
+	if !filepath.IsAbs(name) {
+		name = filepath.Join(dir, name)
+	}
+	for _, b := range binds {
+		if below, inside := share.Below(b.At, filepath.Clean(name)); inside {
+			paths = append(paths, filepath.Join(b.Source, below))
+		}
+	}
+	return paths
 }
