@@ -240,8 +240,10 @@ func TestLong_Workstation_MeetsTrouble(t *testing.T) {
 	w.begin(append(emulated, "--fresh")...).prints("begun\n")
 	w.kill()
 	w.begin(emulated...).prints("booted afresh").prints("begun\n").gets(syscall.SIGTERM).ends(paused, "took ")
+	w.variable, w.piped = "CASE=3", "3\n" // whoever asks for the results need not repeat the input
 	w.begin(append(emulated, "--deliver")...).ends(0, "copied the results")
 	w.wantLog("begun\n")
+	w.piped = ""
 
 	// After a failure, the same command begins anew.
 	w.openGate()
