@@ -65,12 +65,19 @@ func TestLocalRun_NoticesWhereItsPathsLead(t *testing.T) {
 		change func(*runner)
 		named  string
 	}{
-		"HOME":                {func(r *runner) { r.script.Surroundings.User.Home = "/case2" }, "$HOME"},
-		"a bind":              {relink("bound"), "the binds"},
-		"a bind fewer":        {func(r *runner) { r.script.bound = r.script.bound[:1] }, "the binds"},
-		"an argument":         {relink("work/input"), `the directory "input"`},
-		"--pwd":               {relink("current"), `the directory "."`},
-		"a removed directory": {func(*runner) { must(t, os.Remove("work/input")) }, ""},
+		"HOME":               {func(r *runner) { r.script.Surroundings.User.Home = "/case2" }, "$HOME"},
+		"a bind":             {relink("bound"), "the binds"},
+		"a bind fewer":       {func(r *runner) { r.script.bound = r.script.bound[:1] }, "the binds"},
+		"an argument":        {relink("work/input"), `the target of "input"`},
+		"--pwd":              {relink("current"), "the working directory"},
+		"a result's path":    {relink("work/results"), `the target of "results"`},
+		"a pattern's path":   {relink("work/data/all"), `the target of "data/all"`},
+		"a link to a result": {relink("work/log"), `the target of "log"`},
+		"an equal script": {func(*runner) {
+			must(t, errors.Join(os.Rename("work/job.sh", "job.sh"), os.Symlink("../job.sh", "work/job.sh")))
+		}, `work/job.sh"`},
+		"a result that has appeared": {func(*runner) { must(t, os.WriteFile("work/log", nil, 0o600)) }, ""},
+		"a removed directory":        {func(*runner) { must(t, os.Remove("work/input")) }, ""},
 		"another name of the directory": {func(r *runner) {
 			work := given.Resolved(r.script.HostDir)
 			r.script.HostDir, r.script.Surroundings.Dir = work, surroundings.Text(work)
@@ -81,9 +88,11 @@ func TestLocalRun_NoticesWhereItsPathsLead(t *testing.T) {
 		t.Chdir(home)
 		must(t, errors.Join(os.MkdirAll("work/input", 0o700), os.Mkdir("bound", 0o700)))
 		must(t, errors.Join(os.Symlink("work", "current"), os.Symlink("work", "case")))
+		must(t, errors.Join(os.MkdirAll("work/data/all", 0o700), os.Mkdir("work/results", 0o700)))
+		must(t, errors.Join(os.Symlink("../case/log1", "work/log"), os.WriteFile("work/job.sh", []byte("solve"), 0o600)))
 		r := &runner{env: &app.Env{Getenv: os.Getenv}, apptainer: &apptainer{}, containers: &containers{}, local: true}
 		s := &r.script
-		s.Command, s.HostDir = []string{"solve", "input"}, home+"/case"
+		s.Command, s.HostDir = []string{"job.sh", "input", "--out=results/new", "cat data/all/*.in >log"}, home+"/case"
 		s.Surroundings.Dir = surroundings.Text(home + "/current")
 		s.Surroundings.User = &surroundings.User{Home: "/case1"}
 		s.bound = []share.Bind{{Source: home, At: home}, {Source: home + "/bound", At: "/data"}}

@@ -21,7 +21,7 @@ func (r *runner) given(before given.Digests) given.Digests {
 	g.AddVariables(s.Surroundings.Inherited)
 	g.AddVariables(s.Surroundings.Evaluated)
 	g.AddFiles(s.Command, string(s.Surroundings.Dir), s.bound, before)
-	g.AddDirectories(s.Command, string(s.Surroundings.Dir), s.bound, before)
+	g.AddTargets(s.Command, string(s.Surroundings.Dir), s.bound, before)
 	g.AddBinds(s.bound, s.HostDir)
 	if user := s.Surroundings.User; user != nil {
 		g["$HOME"] = fmt.Sprintf("%+q", given.Resolved(string(user.Home)))

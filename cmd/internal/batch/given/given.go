@@ -32,7 +32,7 @@ func (d Digests) AddVariables(variables surroundings.Variables) {
 // before, because the others may be results.
 func (d Digests) AddFiles(command []string, dir string, binds []share.Bind, before Digests) {
 	for _, path := range namedFiles(command, dir, binds) {
-		if name := fmt.Sprintf("%+q", path); before == nil || before[name] != "" {
+		if name := fmt.Sprintf("%+q", Resolved(path)); before == nil || before[name] != "" {
 			if digest := digestOfFile(path); digest != "" {
 				d[name] = digest
 			}

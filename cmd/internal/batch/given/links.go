@@ -6,10 +6,12 @@ import (
 	"path/filepath"
 	"slices"
 
+	"golang.org/x/sys/unix"
+
 	"fermata/cmd/internal/share"
 )
 
-// All that is noted of a directory is where its name leads, which changes in a loop with "ln -sfn case$i current".
+// Where a name leads changes in a loop with "ln -sfn case$i current". It is all that is noted of a directory.
 
 // AddBinds adds where the binds lead. It leaves out that of the current directory, whose name decides if it needs one.
 func (d Digests) AddBinds(binds []share.Bind, current string) {
@@ -22,21 +24,54 @@ func (d Digests) AddBinds(binds []share.Bind, current string) {
 	d["the binds"] = fmt.Sprintf("%+q", sources)
 }
 
-// AddDirectories is like AddFiles, for dir and the directories that a command names. One that is gone has not changed.
-func (d Digests) AddDirectories(command []string, dir string, binds []share.Bind, before Digests) {
-	for _, word := range slices.Concat(namesIn(command), []string{"."}) {
-		name := fmt.Sprintf("the directory %+q", word)
-		if was := before[name]; was != "" {
-			d[name] = was
+// AddTargets is like AddFiles, for where dir and the paths that a command names lead. One that is gone has not changed.
+func (d Digests) AddTargets(command []string, dir string, binds []share.Bind, before Digests) {
+	for _, name := range withParents(append(namesIn(command), ".")) {
+		entry := fmt.Sprintf("the target of %+q", name)
+		if name == "." {
+			entry = "the working directory"
+		}
+		if was := before[entry]; was != "" {
+			d[entry] = was
 		} else if before != nil {
 			continue
 		}
-		for _, path := range pathsOf(word, dir, binds) {
-			if info, err := os.Stat(path); err == nil && info.IsDir() {
-				d[name] = fmt.Sprintf("%+q", Resolved(path))
+		for _, path := range pathsOf(name, dir, binds) {
+			if target := targetOf(path); target != "" {
+				d[entry] = fmt.Sprintf("%+q", target)
 			}
 		}
 	}
+}
+
+// withParents adds the directories on the way to each name, which may be a pattern or a result that does not exist yet.
+func withParents(names []string) []string {
+	all := slices.Clone(names)
+	for _, name := range names {
+		for i := 1; i < min(len(name), unix.PathMax); i++ {
+			if name[i] == '/' {
+				all = append(all, name[:i])
+			}
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// targetOf returns where a directory is or a link leads, even to a file that does not exist yet. Other paths have none.
+func targetOf(path string) string {
+	if info, err := os.Stat(path); err == nil && info.IsDir() {
+		return Resolved(path)
+	}
+	// One step is enough: AddFiles notices where a file is in the end, and /dev/stdout leads elsewhere in each run.
+	target, err := os.Readlink(path)
+	if err != nil {
+		return ""
+	}
+	if !filepath.IsAbs(target) {
+		target = filepath.Join(Resolved(filepath.Dir(path)), target)
+	}
+	return filepath.Join(Resolved(filepath.Dir(target)), filepath.Base(target))
 }
 
 // Resolved returns a path without its symbolic links, or as it is if it leads nowhere.
