@@ -76,6 +76,9 @@ func TestLocalRun_NoticesWhereItsPathsLead(t *testing.T) {
 		"an equal script": {func(*runner) {
 			must(t, errors.Join(os.Rename("work/job.sh", "job.sh"), os.Symlink("../job.sh", "work/job.sh")))
 		}, `work/job.sh"`},
+		"a link that an editor has replaced": {func(*runner) {
+			must(t, errors.Join(os.Remove("work/copy.sh"), os.WriteFile("work/copy.sh", []byte("other"), 0o600)))
+		}, `work/copy.sh"`},
 		"a result that has appeared": {func(*runner) { must(t, os.WriteFile("work/log", nil, 0o600)) }, ""},
 		"a removed directory":        {func(*runner) { must(t, os.Remove("work/input")) }, ""},
 		"another name of the directory": {func(r *runner) {
@@ -90,9 +93,11 @@ func TestLocalRun_NoticesWhereItsPathsLead(t *testing.T) {
 		must(t, errors.Join(os.Symlink("work", "current"), os.Symlink("work", "case")))
 		must(t, errors.Join(os.MkdirAll("work/data/all", 0o700), os.Mkdir("work/results", 0o700)))
 		must(t, errors.Join(os.Symlink("../case/log1", "work/log"), os.WriteFile("work/job.sh", []byte("solve"), 0o600)))
+		must(t, os.Symlink("job.sh", "work/copy.sh"))
 		r := &runner{env: &app.Env{Getenv: os.Getenv}, apptainer: &apptainer{}, containers: &containers{}, local: true}
 		s := &r.script
-		s.Command, s.HostDir = []string{"job.sh", "input", "--out=results/new", "cat data/all/*.in >log"}, home+"/case"
+		s.Command = []string{"job.sh", "copy.sh", "input", "--out=results/new", "cat data/all/*.in >log"}
+		s.HostDir = home + "/case"
 		s.Surroundings.Dir = surroundings.Text(home + "/current")
 		s.Surroundings.User = &surroundings.User{Home: "/case1"}
 		s.bound = []share.Bind{{Source: home, At: home}, {Source: home + "/bound", At: "/data"}}

@@ -29,12 +29,12 @@ func (d Digests) AddVariables(variables surroundings.Variables) {
 }
 
 // AddFiles adds the files that a command names, which starts in dir. Unless before is nil, it takes only those in
-// before, because the others may be results.
+// before, because the others may be results. An entry has the content, and where the file is behind any links.
 func (d Digests) AddFiles(command []string, dir string, binds []share.Bind, before Digests) {
 	for _, path := range namedFiles(command, dir, binds) {
-		if name := fmt.Sprintf("%+q", Resolved(path)); before == nil || before[name] != "" {
+		if name := fmt.Sprintf("%+q", placeOf(path)); before == nil || before[name] != "" {
 			if digest := digestOfFile(path); digest != "" {
-				d[name] = digest
+				d[name] = fmt.Sprintf("%s %.8x", digest, sha256.Sum256([]byte(Resolved(path))))
 			}
 		}
 	}

@@ -1,6 +1,7 @@
 package given
 
 import (
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -36,6 +37,19 @@ func TestNamedFiles_FollowsTheBinds(t *testing.T) {
 	} {
 		if got := namedFiles(strings.Split(line, "|"), "/home/u/sub", binds); !slices.Contains(got, want) {
 			t.Errorf("%s: %q lacks %s", line, got, want)
+		}
+	}
+}
+
+// They lead elsewhere in each run.
+func TestTargetOf_LeavesOutLinksToOpenFiles(t *testing.T) {
+	for _, target := range []string{"/proc/self/fd/1", "/dev/fd/1"} {
+		link := t.TempDir() + "/log"
+		if err := os.Symlink(target, link); err != nil {
+			t.Fatal(err)
+		}
+		if got := targetOf(link); got != "" {
+			t.Errorf("a link to %s is noted as %s", target, got)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -71,7 +72,15 @@ func targetOf(path string) string {
 	if !filepath.IsAbs(target) {
 		target = filepath.Join(Resolved(filepath.Dir(path)), target)
 	}
-	return filepath.Join(Resolved(filepath.Dir(target)), filepath.Base(target))
+	if target = placeOf(target); strings.HasPrefix(target, "/proc/") { // as for /dev/fd/1
+		return ""
+	}
+	return target
+}
+
+// placeOf is like Resolved, but does not follow a link at the end of the path.
+func placeOf(path string) string {
+	return filepath.Join(Resolved(filepath.Dir(path)), filepath.Base(path))
 }
 
 // Resolved returns a path without its symbolic links, or as it is if it leads nowhere.
