@@ -20,6 +20,7 @@ import (
 	"fermata/coordinator/deploy"
 	"fermata/coordinator/history"
 	"fermata/coordinator/injections"
+	"fermata/coordinator/internal/life"
 	"fermata/coordinator/inventory"
 	"fermata/coordinator/job"
 	"fermata/coordinator/keeper"
@@ -398,7 +399,9 @@ func (c *Coordinator) takeOver(t *term.Term, drive *rounds.Driver) (_ *leadershi
 			Term: t, Store: c.store, Conns: c.nodes, Rounds: drive, Archive: c.archive, Admit: admit, Clock: c.cfg.Clock,
 		},
 	})
-	l.admin = nodeadmin.Admin{Term: t, Store: c.store, Nodes: l.nodes, Operations: l.operations, History: l.history}
+	l.admin = nodeadmin.Admin{
+		Term: t, Store: c.store, Nodes: l.nodes, Operations: l.operations, History: l.history, Ladders: &life.Ladders{},
+	}
 	l.injector = injections.New(injections.Config{Term: t, Store: c.store, Nodes: c.nodes, History: l.history})
 	if err := l.nodes.Inherit(ctx); err != nil {
 		return nil, err

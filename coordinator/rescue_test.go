@@ -1,6 +1,8 @@
 package coordinator_test
 
 import (
+	"context"
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -170,5 +172,44 @@ func TestDrain_TriesAnOrdinaryCheckpointAfterTheBarrier(t *testing.T) {
 	moved := len(l.agents["n2"].Running("web")) == 2
 	if got.GetProblem() != "" || !strings.Contains(got.GetNotFinal(), "time limit") || !moved {
 		t.Errorf("%v, guests %v; want both on n2, from a checkpoint that is not final", got, l.guests("web"))
+	}
+}
+
+// If each drain began with the repository, the time for the tiers would halve with each node of the cluster.
+func TestRescue_GoesOnWhereThatOfAnotherNodeHasFailed(t *testing.T) {
+	l := newLeasedRig(t, "n1", "n2")
+	l.useTiers()
+	c := l.ready(0)
+	c.taken("web", 1)
+	l.addAgent("partner")
+	l.agents["partner"].UseTier()
+	l.agents["partner"].Amend(func(n *api.NodeInfo) { n.MemoryFreeBytes = 0 })
+	l.await("the partner has a tier, but no room", func() bool {
+		all, _ := c.ListNodes(t.Context(), &api.ListNodesRequest{})
+		return slices.ContainsFunc(all.GetNodes(), func(n *api.NodeInfo) bool {
+			return n.GetName() == "partner" && n.GetTier() != nil && n.GetMemoryFreeBytes() == 0
+		})
+	})
+	arrived, release := make(chan struct{}), make(chan struct{})
+	l.agents["n1"].Inject(coordinatortest.Persist, func(ctx context.Context, _ func() error) error {
+		return coordinatortest.Park(arrived, release)(ctx, func() error { return fault.New(fault.NoSpace, "it is full") })
+	})
+	first := make(chan error, 1)
+	go func() {
+		_, err := follow(c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n1", WithinMs: minuteMs}))
+		first <- err
+	}()
+	<-arrived
+	stream, err := c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n2", WithinMs: minuteMs})
+	for e := new(api.Event); err == nil && !strings.Contains(e.GetText(), "has to wait"); {
+		e, err = stream.Recv()
+	}
+	close(release)
+	e, err := follow(stream, err)
+	if err := errors.Join(err, <-first); err != nil || !e.GetDrain().GetClusters()[0].GetFinal() {
+		t.Fatalf("%v, %v; want a final checkpoint", e, err)
+	}
+	if l.agents["n1"].Calls(coordinatortest.Drain) == 0 {
+		t.Error("the checkpoint has gone to the repository that had just failed, and not to the tiers")
 	}
 }

@@ -142,7 +142,9 @@ func (e evacuation) exempt(ctx context.Context, c store.Cluster) *api.DrainedClu
 
 // park saves and stops a cluster when it is free, and reports what becomes of it.
 func (e evacuation) park(ctx context.Context, before store.Cluster) *api.DrainedCluster {
-	name, r := before.Name, &rescue{evacuation: e, ladder: life.Ladder{Hurried: true}}
+	ladder, leave := e.Ladders.Join(before.Name)
+	defer leave()
+	name, r := before.Name, &rescue{evacuation: e, ladder: ladder}
 	var c store.Cluster
 	var taken *api.Checkpoint
 	var last error
@@ -164,7 +166,11 @@ func (e evacuation) park(ctx context.Context, before store.Cluster) *api.Drained
 			return true, nil
 		case e.Term.Blocked(name): // as by the drain of another node
 			busy(cmp.Or(e.Term.Claimed(name), "another command") + " is in progress")
+		case time.Now().Before(r.due):
+		case !ladder.Shared.Turn.TryLock():
+			busy("the drain of another node is in progress")
 		default:
+			defer ladder.Shared.Turn.Unlock()
 			outlook, again := r.outlook(ctx, c), false
 			if outlook.Spares(e.Operations.InBackground(name)) {
 				busy("another checkpoint is in progress, and may save more than a new one")

@@ -16,7 +16,7 @@ import (
 	"fermata/protocol/fault"
 )
 
-// Admin does this work during one term. All fields are required.
+// Admin does this work during one term. All fields but Ladders are required.
 //
 // Concurrency: safe for use by several goroutines.
 type Admin struct {
@@ -25,6 +25,7 @@ type Admin struct {
 	Nodes      *inventory.Registry
 	Operations *operation.Runner
 	History    *history.History
+	Ladders    *life.Ladders
 }
 
 // run runs an operation on a node that has registered.

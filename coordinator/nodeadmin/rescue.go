@@ -14,14 +14,14 @@ import (
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
-	"fermata/protocol/wait"
 )
 
 // rescue takes one cluster of an evacuation down the ladder of checkpoints.
 type rescue struct {
 	evacuation
-	ladder life.Ladder
+	ladder *life.Ladder
 
+	due    time.Time // of the next try
 	warned bool
 }
 
@@ -38,7 +38,8 @@ func (r *rescue) outlook(ctx context.Context, c store.Cluster) life.Outlook {
 	return o
 }
 
-// try parks the cluster with the next checkpoint. After a failure, it returns when another try is due, if one is.
+// try parks the cluster with the next checkpoint. After a failure, it reports whether another follows. Its caller has
+// the ladder's turn.
 func (r *rescue) try(ctx context.Context, c store.Cluster, o life.Outlook) (_ *api.Checkpoint, again bool, _ error) {
 	rung := r.ladder.Next(o)
 	if rung.Transient {
@@ -53,7 +54,8 @@ func (r *rescue) try(ctx context.Context, c store.Cluster, o life.Outlook) (_ *a
 	if again && fault.ClassOf(err) != fault.Busy {
 		r.say("trying again: %s", text.OneLine(err))
 	}
-	return nil, again && wait.For(ctx, pause) == nil, err
+	r.due = time.Now().Add(pause)
+	return nil, again, err
 }
 
 // warn says once that a checkpoint of some cost may come too late.

@@ -5,7 +5,8 @@
 //   - [Apply] returns the record after an [Event], or refuses the event.
 //   - A [Precondition] says whether a decision still holds when its cluster has been claimed.
 //   - rules.go says which commands a state admits, and what the leader does without a command.
-//   - A [Ladder] chooses the checkpoints with which a cluster is saved before its guests end.
+//   - A [Ladder] chooses the checkpoints with which a cluster is saved before its guests end. Drains learn of each
+//     other's failures through [Ladders].
 //
 // To raise a cluster is to start or restart it. An operator may begin a raise or a stop in every state in which no
 // other one is in progress. The diagram shows the usual ways:

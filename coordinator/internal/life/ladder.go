@@ -24,14 +24,15 @@ type Outlook struct {
 
 // Ladder chooses one rung after the other for one cluster:
 //
-//   - It begins with the repository, unless only the tiers seem fast enough.
+//   - It begins with the repository, unless only the tiers seem fast enough, or it has just failed another drain.
 //   - After a failure, the repository and the tiers take turns.
 //   - An ordinary checkpoint replaces a final one that has exceeded a time limit of its own, such as the pause budget.
 //
 // Without a deadline, only the last rule leads to a further try: the guests can stay where they are, and an operator
 // reads the error.
 type Ladder struct {
-	Hurried bool // there is a deadline
+	Hurried bool    // there is a deadline
+	Shared  *Shared // with the drains of other nodes; nil: there are none
 
 	rung     Rung
 	failures int
@@ -42,11 +43,14 @@ const maxFailures = 4
 
 // Next returns the rung to try. It may be called again if that try had to wait for its turn.
 func (l *Ladder) Next(o Outlook) Rung {
-	next := l.rung
-	if next.Transient = o.Tiers && !l.rung.Transient; l.failures == 0 {
-		next.Transient = o.Tiers && o.Stable > o.Left/2
+	if l.failures > 0 {
+		return Rung{Ordinary: l.rung.Ordinary, Transient: o.Tiers && !l.rung.Transient}
 	}
-	return next
+	ordinary, slow := l.rung.Ordinary, o.Stable > o.Left/2
+	if l.Shared != nil && l.Shared.failed != nil {
+		ordinary, slow = l.Shared.failed.Ordinary, slow || !l.Shared.failed.Transient
+	}
+	return Rung{Ordinary: ordinary, Transient: o.Tiers && slow}
 }
 
 // ErrOvertaken ends a checkpoint in the repository, because only the tiers can still be in time.
@@ -76,7 +80,10 @@ func (l *Ladder) Failed(tried Rung, err error, left time.Duration) (pause time.D
 	case left <= 0, class == fault.Invalid && !tried.Transient:
 		return 0, false
 	}
-	l.rung = Rung{Ordinary: tried.Ordinary || limited, Transient: tried.Transient}
+	failed := Rung{Ordinary: tried.Ordinary || limited, Transient: tried.Transient}
+	if l.rung = failed; l.Shared != nil {
+		l.Shared.failed = &failed
+	}
 	l.failures++
 	return min(time.Duration(l.failures-1)*2*time.Second, left/10), l.failures < maxFailures
 }
