@@ -181,15 +181,7 @@ func TestRescue_GoesOnWhereThatOfAnotherNodeHasFailed(t *testing.T) {
 	l.useTiers()
 	c := l.ready(0)
 	c.taken("web", 1)
-	l.addAgent("partner")
-	l.agents["partner"].UseTier()
-	l.agents["partner"].Amend(func(n *api.NodeInfo) { n.MemoryFreeBytes = 0 })
-	l.await("the partner has a tier, but no room", func() bool {
-		all, _ := c.ListNodes(t.Context(), &api.ListNodesRequest{})
-		return slices.ContainsFunc(all.GetNodes(), func(n *api.NodeInfo) bool {
-			return n.GetName() == "partner" && n.GetTier() != nil && n.GetMemoryFreeBytes() == 0
-		})
-	})
+	c.addPartner()
 	arrived, release := make(chan struct{}), make(chan struct{})
 	l.agents["n1"].Inject(coordinatortest.Persist, func(ctx context.Context, _ func() error) error {
 		return coordinatortest.Park(arrived, release)(ctx, func() error { return fault.New(fault.NoSpace, "it is full") })
@@ -201,9 +193,7 @@ func TestRescue_GoesOnWhereThatOfAnotherNodeHasFailed(t *testing.T) {
 	}()
 	<-arrived
 	stream, err := c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n2", WithinMs: minuteMs})
-	for e := new(api.Event); err == nil && !strings.Contains(e.GetText(), "has to wait"); {
-		e, err = stream.Recv()
-	}
+	err = awaitText(stream, err, "has to wait")
 	close(release)
 	e, err := follow(stream, err)
 	if err := errors.Join(err, <-first); err != nil || !e.GetDrain().GetClusters()[0].GetFinal() {

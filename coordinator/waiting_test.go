@@ -7,6 +7,8 @@ import (
 	"sync"
 	"testing"
 
+	"google.golang.org/grpc"
+
 	"fermata/coordinator/coordinatortest"
 	"fermata/coordinator/history"
 	"fermata/protocol/api"
@@ -33,6 +35,29 @@ func (c *client) comeBack(node string) string {
 		c.rig.t.Fatal(err)
 	}
 	return reply.GetCordon()
+}
+
+// addPartner adds the node "partner", which has a tier, but no room for guests.
+func (c *client) addPartner() {
+	l := c.rig
+	l.t.Helper()
+	l.addAgent("partner")
+	l.agents["partner"].UseTier()
+	l.agents["partner"].Amend(func(n *api.NodeInfo) { n.MemoryFreeBytes = 0 })
+	l.await("the partner has a tier, but no room", func() bool {
+		all, _ := c.ListNodes(l.t.Context(), &api.ListNodesRequest{})
+		return slices.ContainsFunc(all.GetNodes(), func(n *api.NodeInfo) bool {
+			return n.GetName() == "partner" && n.GetTier() != nil && n.GetMemoryFreeBytes() == 0
+		})
+	})
+}
+
+// awaitText reads the stream of a call that has returned err, up to an event with a text.
+func awaitText(stream grpc.ServerStreamingClient[api.Event], err error, text string) error {
+	for e := new(api.Event); err == nil && !strings.Contains(e.GetText(), text); {
+		e, err = stream.Recv()
+	}
+	return err
 }
 
 func (c *client) awaitRunning(cluster string) {
@@ -179,9 +204,7 @@ func TestLeave_WaitsForTheDrainsOfOtherNodes(t *testing.T) {
 		return err
 	})
 	stream, err := c.registry.Leave(t.Context(), &api.LeaveRequest{Node: "head", WithinMs: minuteMs})
-	for e := new(api.Event); err == nil && !strings.Contains(e.GetText(), "waiting for the drain of node n1"); {
-		e, err = stream.Recv()
-	}
+	err = awaitText(stream, err, "waiting for the drain of node n1")
 	close(release)
 	if _, leaveErr := follow(stream, err); leaveErr != nil || len(l.committed("web")) != 1 {
 		t.Errorf("the head has left with %v, and web has checkpoints %v", leaveErr, l.committed("web"))
@@ -209,9 +232,7 @@ func TestDrainWithin_CallsNoCheckpointFinalThatARollbackHasGoneBackTo(t *testing
 		return err
 	})
 	stream, err := c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n1", WithinMs: minuteMs})
-	for e := new(api.Event); err == nil && !strings.Contains(e.GetText(), "cluster web has to wait"); {
-		e, err = stream.Recv()
-	}
+	err = awaitText(stream, err, "cluster web has to wait")
 	close(release)
 	e, err := follow(stream, err)
 	if err != nil {
@@ -262,9 +283,7 @@ func TestDrainWithin_WarnsWhenStoringTurnsOutSlow(t *testing.T) {
 	c.running("web", "a")
 	release := l.agents["n1"].StoreSlowly()
 	stream, err := c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n1", WithinMs: minuteMs})
-	for e := new(api.Event); err == nil && !strings.Contains(e.GetText(), "stores too slowly"); {
-		e, err = stream.Recv()
-	}
+	err = awaitText(stream, err, "stores too slowly")
 	release()
 	if e, err := follow(stream, err); err != nil || !e.GetDrain().GetClusters()[0].GetFinal() {
 		t.Errorf("%v, %v; want a warning, and then a final checkpoint", e, err)
@@ -283,15 +302,7 @@ func TestLeave_UsesTheTiersIfTheRepositoryFails(t *testing.T) {
 	if _, err := c.CordonNode(t.Context(), &api.CordonNodeRequest{Name: "n2", Cordoned: true}); err != nil {
 		t.Fatal(err)
 	}
-	l.addAgent("partner")
-	l.agents["partner"].UseTier()
-	l.agents["partner"].Amend(func(n *api.NodeInfo) { n.MemoryFreeBytes = 0 })
-	l.await("the partner has a tier, but no room", func() bool {
-		all, _ := c.ListNodes(t.Context(), &api.ListNodesRequest{})
-		return slices.ContainsFunc(all.GetNodes(), func(n *api.NodeInfo) bool {
-			return n.GetName() == "partner" && n.GetTier() != nil && n.GetMemoryFreeBytes() == 0
-		})
-	})
+	c.addPartner()
 	stream, err := c.registry.Leave(t.Context(), &api.LeaveRequest{Node: "n1", WithinMs: minuteMs})
 	<-arrived
 	c.wantState("web", api.ClusterState_CLUSTER_STATE_WAITING, "not durable")
