@@ -1,8 +1,6 @@
 package coordinator_test
 
 import (
-	"context"
-	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -172,34 +170,5 @@ func TestDrain_TriesAnOrdinaryCheckpointAfterTheBarrier(t *testing.T) {
 	moved := len(l.agents["n2"].Running("web")) == 2
 	if got.GetProblem() != "" || !strings.Contains(got.GetNotFinal(), "time limit") || !moved {
 		t.Errorf("%v, guests %v; want both on n2, from a checkpoint that is not final", got, l.guests("web"))
-	}
-}
-
-// If each drain began with the repository, the time for the tiers would halve with each node of the cluster.
-func TestRescue_GoesOnWhereThatOfAnotherNodeHasFailed(t *testing.T) {
-	l := newLeasedRig(t, "n1", "n2")
-	l.useTiers()
-	c := l.ready(0)
-	c.taken("web", 1)
-	c.addPartner()
-	arrived, release := make(chan struct{}), make(chan struct{})
-	l.agents["n1"].Inject(coordinatortest.Persist, func(ctx context.Context, _ func() error) error {
-		return coordinatortest.Park(arrived, release)(ctx, func() error { return fault.New(fault.NoSpace, "it is full") })
-	})
-	first := make(chan error, 1)
-	go func() {
-		_, err := follow(c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n1", WithinMs: minuteMs}))
-		first <- err
-	}()
-	<-arrived
-	stream, err := c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: "n2", WithinMs: minuteMs})
-	err = awaitText(stream, err, "has to wait")
-	close(release)
-	e, err := follow(stream, err)
-	if err := errors.Join(err, <-first); err != nil || !e.GetDrain().GetClusters()[0].GetFinal() {
-		t.Fatalf("%v, %v; want a final checkpoint", e, err)
-	}
-	if l.agents["n1"].Calls(coordinatortest.Drain) == 0 {
-		t.Error("the checkpoint has gone to the repository that had just failed, and not to the tiers")
 	}
 }

@@ -37,17 +37,17 @@ func (c *client) comeBack(node string) string {
 	return reply.GetCordon()
 }
 
-// addPartner adds the node "partner", which has a tier, but no room for guests.
-func (c *client) addPartner() {
+// addPartner adds a node that has a tier, but no room for guests.
+func (c *client) addPartner(name string) {
 	l := c.rig
 	l.t.Helper()
-	l.addAgent("partner")
-	l.agents["partner"].UseTier()
-	l.agents["partner"].Amend(func(n *api.NodeInfo) { n.MemoryFreeBytes = 0 })
+	l.addAgent(name)
+	l.agents[name].UseTier()
+	l.agents[name].Amend(func(n *api.NodeInfo) { n.MemoryFreeBytes = 0 })
 	l.await("the partner has a tier, but no room", func() bool {
 		all, _ := c.ListNodes(l.t.Context(), &api.ListNodesRequest{})
 		return slices.ContainsFunc(all.GetNodes(), func(n *api.NodeInfo) bool {
-			return n.GetName() == "partner" && n.GetTier() != nil && n.GetMemoryFreeBytes() == 0
+			return n.GetName() == name && n.GetTier() != nil && n.GetMemoryFreeBytes() == 0
 		})
 	})
 }
@@ -291,10 +291,7 @@ func TestDrainWithin_WarnsWhenStoringTurnsOutSlow(t *testing.T) {
 }
 
 func TestLeave_UsesTheTiersIfTheRepositoryFails(t *testing.T) {
-	l := newLeasedRig(t, "n1", "n2")
-	l.useTiers()
-	c := l.ready(0)
-	c.taken("web", 1)
+	l, c := newTieredWeb(t)
 	l.touch("web", "a", 7)
 	l.agents["n1"].Inject(coordinatortest.Persist, coordinatortest.Refuse(fault.NoSpace, "the repository is full"))
 	arrived, release := make(chan struct{}), make(chan struct{})
@@ -302,7 +299,7 @@ func TestLeave_UsesTheTiersIfTheRepositoryFails(t *testing.T) {
 	if _, err := c.CordonNode(t.Context(), &api.CordonNodeRequest{Name: "n2", Cordoned: true}); err != nil {
 		t.Fatal(err)
 	}
-	c.addPartner()
+	c.addPartner("partner")
 	stream, err := c.registry.Leave(t.Context(), &api.LeaveRequest{Node: "n1", WithinMs: minuteMs})
 	<-arrived
 	c.wantState("web", api.ClusterState_CLUSTER_STATE_WAITING, "not durable")
@@ -321,10 +318,7 @@ func TestLeave_UsesTheTiersIfTheRepositoryFails(t *testing.T) {
 }
 
 func TestWaiting_OutlastsTheAbsenceOfItsCheckpointsHolder(t *testing.T) {
-	l := newLeasedRig(t, "n1", "n2")
-	l.useTiers()
-	c := l.ready(0)
-	c.taken("web", 1)
+	l, c := newTieredWeb(t)
 	l.agents["n1"].Inject(coordinatortest.Persist, coordinatortest.Refuse(fault.NoSpace, "the repository is full"))
 	arrived := make(chan struct{})
 	l.agents["n1"].Inject(coordinatortest.Drain, coordinatortest.Park(arrived, nil))

@@ -129,20 +129,36 @@ func (e evacuation) exempt(ctx context.Context, c store.Cluster) *api.DrainedClu
 	case !slices.ContainsFunc(s.Guests, launchedHere):
 		return &api.DrainedCluster{Name: c.Name, Left: "its guests on the node are adopted, and are left to their owner"}
 	}
-	_ = wait.Until(ctx, lookEvery, func() (bool, error) { // if the time is up, the checkpoint says so
-		return !life.Outlook{Left: time.Until(e.deadline), Stable: e.cost}.Spares(e.Operations.InBackground(c.Name)), nil
-	})
-	taken, err := e.Operations.Checkpoint(ctx, &api.CheckpointRequest{Cluster: c.Name}, e.progress)
-	entry := drained(c.Name, taken.GetCheckpoint(), err)
+	taken, err := e.save(ctx, c.Name)
+	entry := drained(c.Name, taken, err)
 	if err == nil {
 		entry.Problem = fmt.Sprintf("it was saved, but runs on, because guest %s is adopted", s.Guests[adopted].Name)
 	}
 	return entry
 }
 
+// save takes an ordinary checkpoint of a cluster when it is free.
+func (e evacuation) save(ctx context.Context, name string) (*api.Checkpoint, error) {
+	ladder, leave := e.Ladders.Join(name, e.deadline)
+	defer leave()
+	var result *api.Event
+	tell := sync.OnceFunc(func() { e.say("cluster %s has to wait: another command or checkpoint is in progress", name) })
+	err := wait.Until(ctx, lookEvery, func() (_ bool, err error) {
+		o := life.Outlook{Left: time.Until(ladder.Deadline(time.Now())), Stable: e.cost}
+		if e.Term.Blocked(name) || o.Spares(e.Operations.InBackground(name)) || !ladder.Shared.Turn.TryLock() {
+			tell()
+			return false, nil
+		}
+		defer ladder.Shared.Turn.Unlock()
+		result, err = e.Operations.Checkpoint(ctx, &api.CheckpointRequest{Cluster: name}, e.progress)
+		return true, err
+	})
+	return result.GetCheckpoint(), err
+}
+
 // park saves and stops a cluster when it is free, and reports what becomes of it.
 func (e evacuation) park(ctx context.Context, before store.Cluster) *api.DrainedCluster {
-	ladder, leave := e.Ladders.Join(before.Name)
+	ladder, leave := e.Ladders.Join(before.Name, e.deadline)
 	defer leave()
 	name, r := before.Name, &rescue{evacuation: e, ladder: ladder}
 	var c store.Cluster

@@ -6,12 +6,16 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
+	"time"
 
 	"fermata/coordinator/internal/life"
 	"fermata/coordinator/operation"
+	"fermata/coordinator/record"
 	"fermata/coordinator/store"
 	"fermata/coordinator/tiers"
 	"fermata/protocol/api"
+	"fermata/protocol/wait"
 )
 
 // holdsParts reports whether a node has a copy of a part of a cluster's newest transient checkpoint.
@@ -25,15 +29,44 @@ func holdsParts(c store.Cluster, node string) bool {
 func (a Admin) handOn(ctx context.Context, c store.Cluster, node string, p operation.Progress) *api.DrainedCluster {
 	p(&api.Event{Step: stepDrain, Node: node, Text: "handing on the parts of cluster " + c.Name})
 	if life.Of(c).Up() {
-		result, err := a.Operations.Checkpoint(ctx, &api.CheckpointRequest{Cluster: c.Name, Transient: true}, p)
-		now, unread := a.Store.Outline(ctx, c.Name)
-		if taken := result.GetCheckpoint(); err == nil && unread == nil && !holdsParts(now, node) {
-			return &api.DrainedCluster{
-				Name: c.Name, CheckpointId: taken.GetId(), NotDurable: taken.GetLevel() == api.LevelTransient,
-			}
+		if entry := a.replaceParts(ctx, c.Name, node, p); entry != nil {
+			return entry
 		}
 	}
 	return a.drainParts(ctx, c.Name, p)
+}
+
+// replaceParts returns the entry of a transient checkpoint that avoids a node, or nil. The drain of another partner
+// may be taking one. That gets half of the time, and the rest is left for the repository.
+func (a Admin) replaceParts(ctx context.Context, cluster, node string, p operation.Progress) *api.DrainedCluster {
+	ladder, leave := a.Ladders.Join(cluster, time.Time{})
+	defer leave()
+	begun := time.Now()
+	tell := sync.OnceFunc(func() {
+		p(&api.Event{Step: stepDrain, Node: node, Text: "the drain of another node is handing on cluster " + cluster})
+	})
+	for !ladder.Shared.HandOn.TryLock() {
+		tell()
+		deadline, hurried := ctx.Deadline()
+		if wait.For(ctx, lookEvery) != nil || hurried && time.Until(deadline) < time.Since(begun) {
+			return nil
+		}
+	}
+	defer ladder.Shared.HandOn.Unlock()
+	if now, unread := a.Store.Outline(ctx, cluster); unread == nil && !holdsParts(now, node) {
+		if newest, is := now.Tier.Newest(); is {
+			return &api.DrainedCluster{Name: cluster, CheckpointId: record.ID(cluster, newest.Epoch), NotDurable: true}
+		}
+	}
+	result, err := a.Operations.Checkpoint(ctx, &api.CheckpointRequest{Cluster: cluster, Transient: true}, p)
+	now, unread := a.Store.Outline(ctx, cluster)
+	if err != nil || unread != nil || holdsParts(now, node) {
+		return nil
+	}
+	taken := result.GetCheckpoint()
+	return &api.DrainedCluster{
+		Name: cluster, CheckpointId: taken.GetId(), NotDurable: taken.GetLevel() == api.LevelTransient,
+	}
 }
 
 func (a Admin) drainParts(ctx context.Context, cluster string, p operation.Progress) *api.DrainedCluster {

@@ -11,6 +11,7 @@ import (
 	"fermata/coordinator/operation"
 	"fermata/coordinator/store"
 	"fermata/coordinator/term"
+	"fermata/coordinator/tiers"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/text"
@@ -28,7 +29,8 @@ type rescue struct {
 // outlook returns what is known about the time for saving the cluster.
 func (r *rescue) outlook(ctx context.Context, c store.Cluster) life.Outlook {
 	obstacle := r.Operations.TierObstacle(ctx, c)
-	o := life.Outlook{Left: time.Until(r.deadline), Stable: r.cost, Tiers: obstacle == nil, Tier: c.Tier.Cost}
+	left := time.Until(r.ladder.Deadline(time.Now()))
+	o := life.Outlook{Left: left, Stable: r.cost, Tiers: obstacle == nil, Tier: c.Tier.Cost}
 	o = o.Expecting(r.Operations.InBackground(c.Name))
 	if o.Tiers {
 		r.warn(c, min(o.Stable, o.Tier), "even the tiers are too slow")
@@ -73,7 +75,7 @@ type attempt struct {
 	*rescue
 	cluster store.Cluster
 	rung    life.Rung
-	outlook life.Outlook // at its beginning
+	outlook life.Outlook // at its beginning; only watch changes it
 	meter   *pace.Meter
 
 	mu   sync.Mutex    // orders progress and the closing of late, after which the drain takes no more events
@@ -143,7 +145,7 @@ const commitTime = 3 * time.Second
 // watch is an operation.Watch.
 func (t *attempt) watch() (letRun bool, _ error) {
 	switch left := time.Until(t.deadline); {
-	case left > 0 && t.ladder.Overtakes(t.rung, t.outlook, left, t.meter.Flight(t.cost, time.Now())):
+	case left > 0 && t.isOvertaken():
 		return false, life.ErrOvertaken
 	case left > 0, left > -commitTime && t.meter.Stored():
 		return false, nil
@@ -156,4 +158,23 @@ func (t *attempt) watch() (letRun bool, _ error) {
 		close(t.late)
 	}
 	return true, nil
+}
+
+// askTiers limits the question whether the tiers can still take over. The deadline is not watched meanwhile.
+const askTiers = time.Second
+
+// isOvertaken reports whether the attempt is given up for the tiers. Another node may have begun to leave since it
+// began. That node may have less time, and may have been the only partner.
+func (t *attempt) isOvertaken() bool {
+	now := time.Now()
+	f, left := t.meter.Flight(t.cost, now), t.ladder.Deadline(now).Sub(now)
+	began := t.outlook
+	began.Left = f.Elapsed + left
+	if !t.ladder.Overtakes(t.rung, began, left, f) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(t.Term.Context(), askTiers)
+	defer cancel()
+	t.outlook.Tiers = !errors.Is(t.Operations.TierObstacle(ctx, t.cluster), tiers.ErrNoPartner)
+	return t.outlook.Tiers
 }

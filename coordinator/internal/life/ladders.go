@@ -1,10 +1,14 @@
 package life
 
-import "sync"
+import (
+	"sync"
+	"time"
+)
 
-// Ladders lets the drains of several nodes learn from each other's failures with a cluster that spans them. Otherwise
-// each would spend half of the remaining time on a repository that the one before has found too slow. Each drain still
-// counts its own failures, and has its own pauses.
+// Ladders lets the drains of several nodes work together on a cluster that spans them. They learn from each other's
+// failures, or each would spend half of the remaining time on a repository that the one before has found too slow.
+// They know each other's deadlines, because the cluster ends with the first node that goes. Each drain still counts
+// its own failures, and has its own pauses.
 //
 // The zero value is ready for use. With a nil one, nothing is shared.
 //
@@ -18,13 +22,17 @@ type Ladders struct {
 type Shared struct {
 	// Turn is held by a drain from Next until Failed, so that no other begins before a failure is noted.
 	Turn sync.Mutex
+	// HandOn is held by the drain of a partner during its transient checkpoint, which may serve other partners, too.
+	HandOn sync.Mutex
 
-	failed *Rung // the last that has, or nil; guarded by Turn
-	drains int   // guarded by Ladders.mu
+	all    *Ladders
+	failed *Rung                 // the last that has, or nil; guarded by Turn
+	drains map[*Ladder]time.Time // with their deadlines; guarded by all.mu
 }
 
-// Join returns a ladder for a drain with a deadline. What is shared is forgotten when the last drain has called leave.
-func (all *Ladders) Join(cluster string) (l *Ladder, leave func()) {
+// Join returns a ladder for a drain. The deadline is zero if the cluster can do without the node. What is shared is
+// forgotten when the last drain has called leave.
+func (all *Ladders) Join(cluster string, deadline time.Time) (l *Ladder, leave func()) {
 	if all == nil {
 		all = &Ladders{}
 	}
@@ -35,15 +43,29 @@ func (all *Ladders) Join(cluster string) (l *Ladder, leave func()) {
 	}
 	shared := all.of[cluster]
 	if shared == nil {
-		shared = &Shared{}
+		shared = &Shared{all: all, drains: map[*Ladder]time.Time{}}
 		all.of[cluster] = shared
 	}
-	shared.drains++
-	return &Ladder{Hurried: true, Shared: shared}, func() {
+	l = &Ladder{Hurried: true, Shared: shared}
+	shared.drains[l] = deadline
+	return l, func() {
 		all.mu.Lock()
 		defer all.mu.Unlock()
-		if shared.drains--; shared.drains == 0 {
+		if delete(shared.drains, l); len(shared.drains) == 0 {
 			delete(all.of, cluster)
 		}
 	}
+}
+
+// Deadline returns the deadline for which a drain has to plan: its own, or an earlier one that has not passed yet.
+func (l *Ladder) Deadline(now time.Time) time.Time {
+	l.Shared.all.mu.Lock()
+	defer l.Shared.all.mu.Unlock()
+	first := l.Shared.drains[l]
+	for _, other := range l.Shared.drains {
+		if other.After(now) && other.Before(first) {
+			first = other
+		}
+	}
+	return first
 }

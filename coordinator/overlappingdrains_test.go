@@ -1,0 +1,159 @@
+package coordinator_test
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"fermata/coordinator/coordinatortest"
+	"fermata/protocol/api"
+	"fermata/protocol/fault"
+)
+
+// This file has the tests of drains that overlap, and concern the same cluster.
+
+// drain is one in progress.
+type drain struct {
+	t      *testing.T
+	stream grpc.ServerStreamingClient[api.Event]
+}
+
+func (c *client) beginDrain(node string, within time.Duration) drain {
+	t := c.rig.t
+	t.Helper()
+	stream, err := c.DrainNode(t.Context(), &api.DrainNodeRequest{Name: node, WithinMs: uint64(within.Milliseconds())})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return drain{t, stream}
+}
+
+func (d drain) await(text string) drain {
+	d.t.Helper()
+	if err := awaitText(d.stream, nil, text); err != nil {
+		d.t.Fatalf("the drain has not said %q: %v", text, err)
+	}
+	return d
+}
+
+// entry waits for the report, and returns its only cluster.
+func (d drain) entry() *api.DrainedCluster {
+	d.t.Helper()
+	e, err := follow(d.stream, nil)
+	all := append(e.GetDrain().GetClusters(), e.GetDrain().GetParts()...)
+	if err != nil || len(all) != 1 {
+		d.t.Fatalf("%v, %v; want one cluster", e, err)
+	}
+	return all[0]
+}
+
+// whilePersisting begins a drain, and returns when it has made n1 store its part. That ends with err after release.
+func (c *client) whilePersisting(node string, within time.Duration, err error) (_ drain, release func()) {
+	arrived, released := make(chan struct{}), make(chan struct{})
+	c.rig.agents["n1"].Inject(coordinatortest.Persist, func(ctx context.Context, work func() error) error {
+		if err != nil {
+			work = func() error { return err }
+		}
+		return coordinatortest.Park(arrived, released)(ctx, work)
+	})
+	d := c.beginDrain(node, within)
+	<-arrived
+	return d, func() { close(released) }
+}
+
+// newTieredWeb has the cluster web on n1 and n2, with tiers and a stable checkpoint.
+func newTieredWeb(t *testing.T) (*rig, *client) {
+	l := newLeasedRig(t, "n1", "n2")
+	l.useTiers()
+	c := l.ready(0)
+	c.taken("web", 1)
+	return l, c
+}
+
+// If each drain began with the repository, the time for the tiers would halve with each node of the cluster.
+func TestDrains_GoOnWhereAnotherHasFailed(t *testing.T) {
+	l, c := newTieredWeb(t)
+	c.addPartner("partner")
+	first, release := c.whilePersisting("n1", time.Minute, fault.New(fault.NoSpace, "it is full"))
+	second := c.beginDrain("n2", time.Minute).await("has to wait")
+	release()
+	if got := second.entry(); !got.GetFinal() || first.entry().GetProblem() != "" {
+		t.Fatalf("%v; want a final checkpoint", got)
+	}
+	if l.agents["n1"].Calls(coordinatortest.Drain) == 0 {
+		t.Error("the checkpoint has gone to the repository that had just failed, and not to the tiers")
+	}
+}
+
+func TestDrains_GiveUpTheRepositoryForTheFirstDeadline(t *testing.T) {
+	_, c := newTieredWeb(t)
+	c.addPartner("partner")
+	first, _ := c.whilePersisting("n1", time.Hour, nil)
+	c.beginDrain("n2", 6*time.Second)
+	if got := first.await("the tiers take over").entry(); !got.GetFinal() {
+		t.Errorf("%v; want a final checkpoint", got)
+	}
+}
+
+func TestDrains_KeepTheRepositoryIfTheOnlyPartnerLeavesToo(t *testing.T) {
+	l, c := newTieredWeb(t)
+	before := l.agents["n1"].Calls(coordinatortest.Persist)
+	first, release := c.whilePersisting("n1", time.Hour, nil)
+	if got := c.beginDrain("n2", 2*time.Second).entry(); !strings.Contains(got.GetProblem(), "not saved") {
+		t.Errorf("%v; want a problem", got)
+	}
+	release()
+	if got, tries := first.entry(), l.agents["n1"].Calls(coordinatortest.Persist)-before; !got.GetFinal() || tries != 1 {
+		t.Errorf("%v after %d tries; want the first to succeed", got, tries)
+	}
+}
+
+func TestDrains_OfTwoPartnersShareOneTransientCheckpoint(t *testing.T) {
+	l, c := newTieredWeb(t)
+	for _, member := range []string{"n1", "n2"} {
+		l.agents[member].Amend(func(n *api.NodeInfo) { n.Tier = &api.NodeTier{SizeBytes: 1 << 30, FailureGroup: "rack"} })
+		l.heartbeats(c, member, 2)
+	}
+	c.addPartner("p1")
+	c.addPartner("p2")
+	c.mustTransient("web")
+	c.addPartner("stays")
+	if _, err := c.CordonNode(t.Context(), &api.CordonNodeRequest{Name: "p2", Cordoned: true}); err != nil {
+		t.Fatal(err)
+	}
+	first, release := c.whilePersisting("p1", time.Minute, nil)
+	second := c.beginDrain("p2", time.Minute).await("is handing on")
+	release()
+	want, got := first.entry(), second.entry()
+	if got.GetCheckpointId() != want.GetCheckpointId() || !got.GetNotDurable() || got.GetProblem() != "" {
+		t.Errorf("%v, want %v", got, want)
+	}
+}
+
+func TestDrains_EachSaveAClusterWithAnAdoptedGuest(t *testing.T) {
+	l := newRig(t, "n1", "n2")
+	c := l.ready(0)
+	const file = `name: web
+guests:
+  - {name: a, node: n1, memory: 16MiB, kernel: /boot/vmlinuz}
+  - {name: b, node: n2, memory: 16MiB, kernel: /boot/vmlinuz}
+  - {name: c, node: n1, adopt: /run/c.qmp}
+`
+	if _, err := c.CreateCluster(t.Context(), &api.CreateClusterRequest{SpecYaml: []byte(file)}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.startCluster("web"); err != nil {
+		t.Fatal(err)
+	}
+	first, release := c.whilePersisting("n1", time.Minute, nil)
+	second := c.beginDrain("n2", time.Minute).await("has to wait")
+	release()
+	for _, got := range []*api.DrainedCluster{first.entry(), second.entry()} {
+		if got.GetCheckpointId() == "" || !strings.Contains(got.GetProblem(), "it was saved, but runs on") {
+			t.Errorf("%v; want a checkpoint", got)
+		}
+	}
+}
