@@ -15,8 +15,10 @@ import (
 const failed, inconclusive = 20, 21
 
 const (
-	sdk  = "$ANTITHESIS_OUTPUT_DIR/sdk.jsonl"
-	lost = `fail check "no acknowledged addition is lost" in client: the assertion was false at .*main.go:\d+.*"left":0`
+	sdk = "$ANTITHESIS_OUTPUT_DIR/sdk.jsonl"
+	// The count that is left need not be 0: a driver can outlast the server's reboot, and add again.
+	lost = `fail check "no acknowledged addition is lost" in client: the assertion was false at .*main.go:\d+` +
+		`.*"left":\d+,"right":[1-9]`
 	last = `fail check "last words" in server: unreachable code`
 )
 
