@@ -98,11 +98,26 @@ func namesIn(command []string) (names []string) {
 	return names
 }
 
-// pathsOf returns what a name in the guests stands for on this machine, in each bind that it lies in.
-func pathsOf(name, dir string, binds []share.Bind) (paths []string) {
+// pathsOf returns what a name in the guests stands for on this machine, in each bind that it lies in. Behind a link,
+// ".." leads a shell's cd back to the link, and the kernel to the parent of the target. The kernel's path comes last.
+func pathsOf(name, dir string, binds []share.Bind) []string {
 	if !filepath.IsAbs(name) {
-		name = filepath.Join(dir, name)
+		name = dir + "/" + name
 	}
+	paths := sourcesOf(name, binds)
+	if up := strings.Index(name+"/", "/../"); up > 0 {
+		for _, source := range sourcesOf(name[:up], binds) {
+			parent, last := filepath.Split(source + name[up:])
+			if parent, err := filepath.EvalSymlinks(parent); err == nil {
+				paths = append(paths, filepath.Join(parent, last))
+			}
+		}
+	}
+	return paths
+}
+
+// sourcesOf is like pathsOf for an absolute name, and takes ".." as text.
+func sourcesOf(name string, binds []share.Bind) (paths []string) {
 	for _, b := range binds {
 		if below, inside := share.Below(b.At, filepath.Clean(name)); inside {
 			paths = append(paths, filepath.Join(b.Source, below))

@@ -41,6 +41,31 @@ func TestNamedFiles_FollowsTheBinds(t *testing.T) {
 	}
 }
 
+func TestAddFiles_FollowsALinkBeforeItGoesUp(t *testing.T) {
+	for dir, name := range map[string]string{"/mnt": "current/../common.in", "/mnt/current": "../common.in"} {
+		top := t.TempDir()
+		must := func(err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		must(os.MkdirAll(top+"/runs/case1", 0o700))
+		must(os.Symlink("runs/case1", top+"/current"))
+		with := func(content string, before Digests) Digests {
+			must(os.WriteFile(top+"/runs/common.in", []byte(content), 0o600))
+			d := Digests{}
+			d.AddFiles([]string{"solve", name}, dir, []share.Bind{{Source: top, At: "/mnt"}}, before)
+			return d
+		}
+		before := with("1", nil)
+		if same, other := with("1", before).Changed(before), with("2", before).Changed(before); len(same) > 0 ||
+			len(other) == 0 {
+			t.Errorf("%s in %s: changed are %q without an edit, and %q with one", name, dir, same, other)
+		}
+	}
+}
+
 // They lead elsewhere in each run.
 func TestTargetOf_LeavesOutLinksToOpenFiles(t *testing.T) {
 	for _, target := range []string{"/proc/self/fd/1", "/dev/fd/1"} {
