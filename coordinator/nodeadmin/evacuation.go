@@ -159,7 +159,6 @@ func (e evacuation) save(ctx context.Context, name string) (*api.Checkpoint, err
 // park saves and stops a cluster when it is free, and reports what becomes of it.
 func (e evacuation) park(ctx context.Context, before store.Cluster) *api.DrainedCluster {
 	ladder, leave := e.Ladders.Join(before.Name, e.deadline)
-	defer leave()
 	name, r := before.Name, &rescue{evacuation: e, ladder: ladder}
 	var c store.Cluster
 	var taken *api.Checkpoint
@@ -197,6 +196,7 @@ func (e evacuation) park(ctx context.Context, before store.Cluster) *api.Drained
 		}
 		return false, nil
 	})
+	leave() // the cluster may run again before this drain ends, and its next nodes have their own time
 	if err = cmp.Or(last, err); err != nil {
 		c, _ = e.Store.Cluster(e.Term.Context(), name)
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"fermata/coordinator/internal/life"
@@ -37,18 +36,18 @@ func (a Admin) handOn(ctx context.Context, c store.Cluster, node string, p opera
 }
 
 // replaceParts returns the entry of a transient checkpoint that avoids a node, or nil. The drain of another partner
-// may be taking one. That gets half of the time, and the rest is left for the repository.
+// may be taking one. The tiers then get half of the time, and the rest is left for the repository.
 func (a Admin) replaceParts(ctx context.Context, cluster, node string, p operation.Progress) *api.DrainedCluster {
 	ladder, leave := a.Ladders.Join(cluster, time.Time{})
 	defer leave()
-	begun := time.Now()
-	tell := sync.OnceFunc(func() {
+	if !ladder.Shared.HandOn.TryLock() {
 		p(&api.Event{Step: stepDrain, Node: node, Text: "the drain of another node is handing on cluster " + cluster})
-	})
-	for !ladder.Shared.HandOn.TryLock() {
-		tell()
-		deadline, hurried := ctx.Deadline()
-		if wait.For(ctx, lookEvery) != nil || hurried && time.Until(deadline) < time.Since(begun) {
+		if deadline, hurried := ctx.Deadline(); hurried {
+			half, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
+			defer cancel()
+			ctx = half
+		}
+		if wait.Until(ctx, lookEvery, func() (bool, error) { return ladder.Shared.HandOn.TryLock(), nil }) != nil {
 			return nil
 		}
 	}

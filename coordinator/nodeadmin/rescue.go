@@ -75,8 +75,9 @@ type attempt struct {
 	*rescue
 	cluster store.Cluster
 	rung    life.Rung
-	outlook life.Outlook // at its beginning; only watch changes it
+	outlook life.Outlook // at its beginning
 	meter   *pace.Meter
+	asked   time.Time // whether the tiers can take over; only for watch
 
 	mu   sync.Mutex    // orders progress and the closing of late, after which the drain takes no more events
 	late chan struct{} // closed when the attempt goes on without the drain
@@ -160,7 +161,8 @@ func (t *attempt) watch() (letRun bool, _ error) {
 	return true, nil
 }
 
-// askTiers limits the question whether the tiers can still take over. The deadline is not watched meanwhile.
+// askTiers limits the question whether the tiers can still take over, during which the deadline is not watched. It is
+// also the pause before the question is repeated.
 const askTiers = time.Second
 
 // isOvertaken reports whether the attempt is given up for the tiers. Another node may have begun to leave since it
@@ -170,11 +172,12 @@ func (t *attempt) isOvertaken() bool {
 	f, left := t.meter.Flight(t.cost, now), t.ladder.Deadline(now).Sub(now)
 	began := t.outlook
 	began.Left = f.Elapsed + left
-	if !t.ladder.Overtakes(t.rung, began, left, f) {
+	if !t.ladder.Overtakes(t.rung, began, left, f) || now.Sub(t.asked) < askTiers {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(t.Term.Context(), askTiers)
 	defer cancel()
-	t.outlook.Tiers = !errors.Is(t.Operations.TierObstacle(ctx, t.cluster), tiers.ErrNoPartner)
-	return t.outlook.Tiers
+	obstacle := t.Operations.TierObstacle(ctx, t.cluster)
+	t.asked = time.Now()
+	return !errors.Is(obstacle, tiers.ErrNoPartner)
 }
