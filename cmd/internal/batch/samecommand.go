@@ -72,7 +72,7 @@ func (r *runner) compareLocal() (changed string, err error) {
 	}
 	return "", fault.WithHint(
 		fault.New(fault.Mismatch, "this command has been saved, but these have changed since: %s", changed),
-		"add --fresh to begin anew, or --key "+r.key+" to continue it as it was")
+		"add --fresh to begin anew, or --key "+r.key+" to continue it all the same")
 }
 
 // needsSamePipe reports whether a saved command is continued only with what its pipe has had. Since not every pipe can
