@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"fermata/coordinator/coordinatortest"
+	"fermata/coordinator/history"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 )
@@ -62,6 +63,13 @@ func (c *client) whilePersisting(node string, within time.Duration, err error) (
 	d := c.beginDrain(node, within)
 	<-arrived
 	return d, func() { close(released) }
+}
+
+func (c *client) cordon(node string) {
+	c.rig.t.Helper()
+	if _, err := c.CordonNode(c.rig.t.Context(), &api.CordonNodeRequest{Name: node, Cordoned: true}); err != nil {
+		c.rig.t.Fatal(err)
+	}
 }
 
 // newTieredWeb has the cluster web on n1 and n2, with tiers and a stable checkpoint.
@@ -121,15 +129,51 @@ func TestDrains_OfTwoPartnersShareOneTransientCheckpoint(t *testing.T) {
 	c.addPartner("p2")
 	c.mustTransient("web")
 	c.addPartner("stays")
-	if _, err := c.CordonNode(t.Context(), &api.CordonNodeRequest{Name: "p2", Cordoned: true}); err != nil {
-		t.Fatal(err)
-	}
+	c.cordon("p2")
 	first, release := c.whilePersisting("p1", time.Minute, nil)
 	second := c.beginDrain("p2", time.Minute).await("is handing on")
 	release()
 	want, got := first.entry(), second.entry()
 	if got.GetCheckpointId() != want.GetCheckpointId() || !got.GetNotDurable() || got.GetProblem() != "" {
 		t.Errorf("%v, want %v", got, want)
+	}
+}
+
+// rescueToTiers begins a drain of n1 whose second try goes to the tiers, and returns while that is being stored.
+func (c *client) rescueToTiers() (release func()) {
+	c.rig.agents["n1"].Inject(coordinatortest.Persist, coordinatortest.Refuse(fault.NoSpace, "the repository is full"))
+	_, release = c.whilePersisting("n1", time.Hour, nil)
+	return release
+}
+
+func TestDrains_OfAPartnerWaitForACopyThatIsOnItsWay(t *testing.T) {
+	for name, within := range map[string]time.Duration{"at leisure": 0, "with a deadline": time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			l, c := newTieredWeb(t)
+			c.addPartner("partner")
+			c.cordon("n2")
+			release := c.rescueToTiers()
+			if got := c.beginDrain("partner", time.Second).entry(); !strings.Contains(got.GetProblem(), "a part on the node") {
+				t.Errorf("%v; want a problem", got)
+			}
+			c.awaitEvents(history.Drain+"-failed", 1)
+			patient := c.beginDrain("partner", within).await("waiting for a transient checkpoint")
+			release()
+			if _, err := follow(patient.stream, nil); err != nil || len(l.committed("web")) != 2 {
+				t.Errorf("%v; the drain has ended with the stable checkpoints %v", err, l.committed("web"))
+			}
+		})
+	}
+}
+
+func TestDrains_OfAMemberFailIfItHasTheLastCopyOfAnother(t *testing.T) {
+	l, c := newTieredWeb(t)
+	l.agents["n1"].Inject(coordinatortest.Drain, coordinatortest.Hang())
+	release := c.rescueToTiers()
+	second := c.beginDrain("n2", 6*time.Second).await("has to wait")
+	release()
+	if got := second.entry(); !strings.Contains(got.GetProblem(), "only on this node and on n1") {
+		t.Errorf("%v; want a problem", got)
 	}
 }
 

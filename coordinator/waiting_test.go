@@ -296,9 +296,7 @@ func TestLeave_UsesTheTiersIfTheRepositoryFails(t *testing.T) {
 	l.agents["n1"].Inject(coordinatortest.Persist, coordinatortest.Refuse(fault.NoSpace, "the repository is full"))
 	arrived, release := make(chan struct{}), make(chan struct{})
 	l.agents["n1"].Inject(coordinatortest.Drain, coordinatortest.Park(arrived, release))
-	if _, err := c.CordonNode(t.Context(), &api.CordonNodeRequest{Name: "n2", Cordoned: true}); err != nil {
-		t.Fatal(err)
-	}
+	c.cordon("n2")
 	c.addPartner("partner")
 	stream, err := c.registry.Leave(t.Context(), &api.LeaveRequest{Node: "n1", WithinMs: minuteMs})
 	<-arrived

@@ -117,6 +117,11 @@ func summary(report *api.DrainReport) (string, error) {
 			count++
 		}
 	}
+	for _, c := range report.GetParts() {
+		if c.GetProblem() != "" && report.GetWithinMs() > 0 { // otherwise the node can stay until they drain
+			stuck = append(stuck, "a part of "+c.GetName())
+		}
+	}
 	if len(stuck) > 0 {
 		return "", fault.New(fault.Busy, "not moved: %s", strings.Join(stuck, ", "))
 	}
@@ -143,13 +148,17 @@ func (a Admin) moveAll(ctx context.Context, report *api.DrainReport, p operation
 		}
 		report.Clusters = append(report.Clusters, entry)
 	}
+	begun := a.Operations.CopyingTo(node)
 	all, err := a.Store.Clusters(ctx)
 	for _, c := range all {
 		stays := slices.ContainsFunc(report.Clusters, func(d *api.DrainedCluster) bool {
 			return d.GetName() == c.Name && d.GetProblem() != ""
 		})
-		if !stays && holdsParts(c, node) {
-			report.Parts = append(report.Parts, a.handOn(ctx, c, node, p))
+		if stays || !holdsParts(c, node) && begun[c.Name] == nil {
+			continue
+		}
+		if entry := a.handOn(ctx, c, begun[c.Name], node, p); entry != nil {
+			report.Parts = append(report.Parts, entry)
 		}
 	}
 	return err

@@ -36,6 +36,7 @@ type evacuation struct {
 }
 
 func (e evacuation) run(ctx context.Context, report *api.DrainReport) error {
+	begun := e.Operations.CopyingTo(e.node) // first, because a round that ends meanwhile is in the records
 	all, unread := e.Store.Clusters(ctx)
 	if unread != nil && len(all) == 0 {
 		return unread
@@ -48,7 +49,7 @@ func (e evacuation) run(ctx context.Context, report *api.DrainReport) error {
 			if s, err := spec.Stored(c.Name, c.Spec); err == nil && !c.AtRest() {
 				e.cost += schedule.Cost(c, s, schedule.ReadsAll(c)).Bound()
 			}
-		case holdsParts(c, e.node):
+		case holdsParts(c, e.node), begun[c.Name] != nil:
 			held = append(held, c)
 		}
 	}
@@ -60,9 +61,10 @@ func (e evacuation) run(ctx context.Context, report *api.DrainReport) error {
 		work.Go(func() { report.Clusters[i] = e.clear(limited, c) })
 	}
 	for i, c := range held {
-		work.Go(func() { report.Parts[i] = e.handOn(limited, c, e.node, e.progress) })
+		work.Go(func() { report.Parts[i] = e.handOn(limited, c, begun[c.Name], e.node, e.progress) })
 	}
 	work.Wait()
+	report.Parts = slices.DeleteFunc(report.Parts, func(entry *api.DrainedCluster) bool { return entry == nil })
 	if ctx.Err() != nil {
 		return fault.Wrap(fault.Aborted, context.Cause(ctx),
 			"cancelled; the node stays cordoned, and clusters that were saved go on when there is room")
@@ -179,13 +181,15 @@ func (e evacuation) park(ctx context.Context, before store.Cluster) *api.Drained
 		case isOver(c), !e.needsNode(c), e.finished(c):
 			last = nil
 			return true, nil
-		case e.Term.Blocked(name): // as by the drain of another node
-			busy(cmp.Or(e.Term.Claimed(name), "another command") + " is in progress")
 		case time.Now().Before(r.due):
 		case !ladder.Shared.Turn.TryLock():
-			busy("the drain of another node is in progress")
+			busy("the drain of another node is still saving it")
 		default:
 			defer ladder.Shared.Turn.Unlock()
+			if e.Term.Blocked(name) {
+				busy(cmp.Or(e.Term.Claimed(name), "another command") + " is in progress")
+				break
+			}
 			outlook, again := r.outlook(ctx, c), false
 			if outlook.Spares(e.Operations.InBackground(name)) {
 				busy("another checkpoint is in progress, and may save more than a new one")
@@ -246,6 +250,7 @@ func (e evacuation) follow(ctx context.Context, entry *api.DrainedCluster, epoch
 	defer cancel()
 	entry.Waiting = "its record cannot be read"
 	var begun time.Time // of the checkpoint, if it was seen in the tiers
+	var last store.Cluster
 	saved := time.Now()
 	attempted := saved // when the cluster's job was last seen running
 	// The entry says how far the cluster has come if the time is up.
@@ -254,6 +259,7 @@ func (e evacuation) follow(ctx context.Context, entry *api.DrainedCluster, epoch
 		if err != nil {
 			return errors.Is(err, store.ErrNotFound), nil
 		}
+		last = c
 		if k, transient := c.Tier.Find(epoch); transient && begun.IsZero() {
 			begun = k.Begun
 			e.say("cluster %s is saved as %s, which is not durable yet", c.Name, entry.GetCheckpointId())
@@ -279,4 +285,11 @@ func (e evacuation) follow(ctx context.Context, entry *api.DrainedCluster, epoch
 		}
 		return settled && !entry.GetNotDurable(), nil
 	})
+	if !entry.GetNotDurable() || entry.GetWaiting() == "" { // or it runs again, or has another problem
+		return
+	}
+	if member := e.strands(last, e.node); member != "" { // the checkpoint had begun before this node's cordon
+		entry.Problem = fmt.Sprintf("its checkpoint is not durable yet, and a part is only on this node and on %s, "+
+			"which is cordoned, too", member)
+	}
 }

@@ -8,7 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"fermata/coordinator/internal/copying"
 	"fermata/coordinator/internal/life"
+	"fermata/coordinator/inventory"
 	"fermata/coordinator/operation"
 	"fermata/coordinator/record"
 	"fermata/coordinator/store"
@@ -25,7 +27,24 @@ func holdsParts(c store.Cluster, node string) bool {
 
 // handOn makes a cluster's newest checkpoint independent of a cordoned node. A new transient one avoids that node if
 // there is another partner. Otherwise the newest is drained.
-func (a Admin) handOn(ctx context.Context, c store.Cluster, node string, p operation.Progress) *api.DrainedCluster {
+//
+// begun is nil, or a round that may have chosen the node before its cordon. The result is nil if that leaves no part.
+func (a Admin) handOn(
+	ctx context.Context, c store.Cluster, begun *copying.Round, node string, p operation.Progress,
+) *api.DrainedCluster {
+	if name := c.Name; begun != nil {
+		p(&api.Event{Step: stepDrain, Node: node, Text: "waiting for a transient checkpoint of cluster " + name})
+		err := begun.Settle(ctx)
+		if err == nil {
+			c, err = a.Store.Outline(ctx, name)
+		}
+		switch {
+		case errors.Is(err, store.ErrNotFound), err == nil && !holdsParts(c, node):
+			return nil
+		case err != nil:
+			return drained(name, nil, fmt.Errorf("its next checkpoint may have a part on the node: %w", err))
+		}
+	}
 	p(&api.Event{Step: stepDrain, Node: node, Text: "handing on the parts of cluster " + c.Name})
 	if life.Of(c).Up() {
 		if entry := a.replaceParts(ctx, c.Name, node, p); entry != nil {
@@ -74,4 +93,17 @@ func (a Admin) drainParts(ctx context.Context, cluster string, p operation.Progr
 		return drained(cluster, nil, fmt.Errorf("its newest checkpoint still has a part on the node: %w", err))
 	}
 	return drained(cluster, stable, nil)
+}
+
+// strands returns a member that is cordoned, and whose second copy is on a node. It is empty if there is none.
+func (a Admin) strands(c store.Cluster, node string) string {
+	for _, member := range slices.Sorted(maps.Keys(c.Tier.Partners)) {
+		if c.Tier.Partners[member] != node {
+			continue
+		}
+		if info, err := inventory.Lookup(a.Term.Context(), a.Store, member); err != nil || info.GetCordon() != "" {
+			return member
+		}
+	}
+	return ""
 }

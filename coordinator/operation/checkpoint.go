@@ -50,6 +50,8 @@ type checkpoint struct {
 	repeated bool // a round has been spoilt, so the next may read any share of the guests, and is no measure
 	routine  bool // it is a transient one that no operator has asked for
 
+	giveWay func() // aborts a routine one
+
 	stay *rounds.Stay // makes its rounds final ones; may be nil
 
 	spared atomic.Bool // a node has read only what a guest has written since its restore

@@ -25,6 +25,7 @@ import (
 	"fermata/coordinator/history"
 	"fermata/coordinator/incarnate"
 	"fermata/coordinator/internal/claim"
+	"fermata/coordinator/internal/copying"
 	"fermata/coordinator/internal/life"
 	"fermata/coordinator/internal/pace"
 	"fermata/coordinator/inventory"
@@ -81,6 +82,7 @@ type Runner struct {
 	records *roundstore.Records // immutable
 	leader  *incarnate.Leader   // immutable
 	flights pace.Board          // the automatic checkpoints in progress
+	copies  copying.Rounds
 }
 
 // New returns the runner for a term. Call Adopt before any other method.

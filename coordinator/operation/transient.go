@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fermata/coordinator/internal/claim"
+	"fermata/coordinator/internal/copying"
 	"fermata/coordinator/internal/life"
 	"fermata/coordinator/term"
 	"fermata/coordinator/tiers"
@@ -38,6 +39,7 @@ func (r *Runner) TakeTransient(ctx context.Context, cluster string) error {
 		defer end()
 		c := r.checkpointing(&api.CheckpointRequest{Cluster: cluster, Transient: true}, quiet)
 		c.routine = true
+		c.giveWay = func() { giveWay(fault.New(fault.Busy, "%s gave way to the drain of a node", tiers.Round)) }
 		if err := c.plan(ctx); err != nil {
 			return err
 		}
@@ -45,6 +47,12 @@ func (r *Runner) TakeTransient(ctx context.Context, cluster string) error {
 		_, err = c.takeTransient(ctx)
 		return err
 	})
+}
+
+// CopyingTo returns the transient rounds in progress that may leave a copy on a node, by cluster. Those that begin
+// after the node is cordoned leave none, unless it has guests of their cluster.
+func (r *Runner) CopyingTo(node string) map[string]*copying.Round {
+	return r.copies.To(node)
 }
 
 // takeBestLevel takes a transient checkpoint, or else a direct one that says why.
@@ -89,10 +97,17 @@ func (c *checkpoint) takeTransient(ctx context.Context) (*tiers.Outcome, error) 
 	} else if err != nil {
 		return nil, err
 	}
+	listed := c.copies.Begin(name, c.giveWay)
+	defer listed.End()
 	partners, err := c.Tiers.Partners(ctx, c.cluster, c.infos)
 	if err != nil {
 		return nil, err
 	}
+	var holders []string
+	for _, partner := range partners {
+		holders = append(holders, partner.GetNode())
+	}
+	listed.Chose(holders)
 	if ledger.Base < c.cluster.Since {
 		return nil, fallThrough{errNoBase}
 	}

@@ -22,6 +22,9 @@ type Outlook struct {
 	Tier   time.Duration // that such a checkpoint takes; 0: unknown
 }
 
+// isShort reports whether the repository may be too slow.
+func (o Outlook) isShort() bool { return o.Stable > o.Left/2 }
+
 // Ladder chooses one rung after the other for one cluster:
 //
 //   - It begins with the repository, unless only the tiers seem fast enough, or it has just failed another drain.
@@ -46,7 +49,7 @@ func (l *Ladder) Next(o Outlook) Rung {
 	if l.failures > 0 {
 		return Rung{Ordinary: l.rung.Ordinary, Transient: o.Tiers && !l.rung.Transient}
 	}
-	ordinary, slow := l.rung.Ordinary, o.Stable > o.Left/2
+	ordinary, slow := l.rung.Ordinary, o.isShort()
 	if l.Shared != nil && l.Shared.failed != nil {
 		ordinary, slow = l.Shared.failed.Ordinary, slow || !l.Shared.failed.Transient
 	}
@@ -57,12 +60,12 @@ func (l *Ladder) Next(o Outlook) Rung {
 var ErrOvertaken = errors.New("the repository is too slow, so the tiers take over")
 
 // Overtakes reports whether a try in progress is given up for the tiers. began is the outlook with which it began.
-// The first try in the repository gets half of the time in any case, because its speed shows only after a while. It
-// keeps the rest as long as it is well in time.
+// The first try in the repository gets half of the time, because its speed shows only after a while, unless it would
+// not have begun with so little time. It keeps the rest as long as it is well in time.
 func (l *Ladder) Overtakes(try Rung, began Outlook, left time.Duration, f Flight) bool {
 	now := began
 	now.Left = left
-	return began.Tiers && !try.Transient && l.failures == 0 && left < began.Left/2 &&
+	return began.Tiers && !try.Transient && l.failures == 0 && (left < began.Left/2 || began.isShort()) &&
 		withMargin(f.Rest) > left && now.isKeptLateBy(f)
 }
 

@@ -123,3 +123,11 @@ func TestOvertakes_GivesUpOnlyWhatWouldKeepTheTiersFromBeingInTime(t *testing.T)
 		}
 	}
 }
+
+// The drain of another node has shortened the time.
+func TestOvertakes_DoesNotWaitWithATryThatWouldNotHaveBegun(t *testing.T) {
+	began := Outlook{Left: 60 * sec, Stable: 70 * sec, Tiers: true, Tier: 40 * sec}
+	if !new(Ladder).Overtakes(Rung{}, began, 59*sec, Flight{Elapsed: sec, Rest: 69 * sec}) {
+		t.Error("the repository goes on")
+	}
+}
