@@ -108,12 +108,21 @@ func pathsOf(name, dir string, binds []share.Bind) []string {
 	if up := strings.Index(name+"/", "/../"); up > 0 {
 		for _, source := range sourcesOf(name[:up], binds) {
 			parent, last := filepath.Split(source + name[up:])
-			if parent, err := filepath.EvalSymlinks(parent); err == nil {
-				paths = append(paths, filepath.Join(parent, last))
+			parent, err := filepath.EvalSymlinks(parent)
+			if path := filepath.Join(parent, last); err == nil && isBound(path, binds) {
+				paths = append(paths, path)
 			}
 		}
 	}
 	return paths
+}
+
+// isBound reports whether the guests can see a path on this machine that has no links.
+func isBound(path string, binds []share.Bind) bool {
+	return slices.ContainsFunc(binds, func(b share.Bind) bool {
+		_, inside := share.Below(Resolved(b.Source), path)
+		return inside
+	})
 }
 
 // sourcesOf is like pathsOf for an absolute name, and takes ".." as text.

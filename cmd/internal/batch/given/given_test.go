@@ -66,6 +66,12 @@ func TestAddFiles_FollowsALinkBeforeItGoesUp(t *testing.T) {
 	}
 }
 
+func TestPathsOf_DoesNotGoUpFromTheSourceOfABind(t *testing.T) {
+	if got := pathsOf("../x", "/mnt", []share.Bind{{Source: t.TempDir(), At: "/mnt"}}); len(got) > 0 {
+		t.Errorf("the guests cannot see %q", got)
+	}
+}
+
 // They lead elsewhere in each run.
 func TestTargetOf_LeavesOutLinksToOpenFiles(t *testing.T) {
 	for _, target := range []string{"/proc/self/fd/1", "/dev/fd/1"} {
