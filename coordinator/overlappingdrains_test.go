@@ -119,15 +119,25 @@ func TestDrains_KeepTheRepositoryIfTheOnlyPartnerLeavesToo(t *testing.T) {
 	}
 }
 
-func TestDrains_OfTwoPartnersShareOneTransientCheckpoint(t *testing.T) {
+// regroup moves the tier of a node to a failure group.
+func (c *client) regroup(node, group string) {
+	c.rig.agents[node].Amend(func(n *api.NodeInfo) { n.Tier = &api.NodeTier{SizeBytes: 1 << 30, FailureGroup: group} })
+	c.rig.heartbeats(c, node, 2)
+}
+
+// newWebWithTwoPartners is newTieredWeb with a transient checkpoint, whose second copies are on p1 and p2.
+func newWebWithTwoPartners(t *testing.T) (*rig, *client) {
 	l, c := newTieredWeb(t)
-	for _, member := range []string{"n1", "n2"} {
-		l.agents[member].Amend(func(n *api.NodeInfo) { n.Tier = &api.NodeTier{SizeBytes: 1 << 30, FailureGroup: "rack"} })
-		l.heartbeats(c, member, 2)
-	}
+	c.regroup("n1", "rack")
+	c.regroup("n2", "rack")
 	c.addPartner("p1")
 	c.addPartner("p2")
 	c.mustTransient("web")
+	return l, c
+}
+
+func TestDrains_OfTwoPartnersShareOneTransientCheckpoint(t *testing.T) {
+	_, c := newWebWithTwoPartners(t)
 	c.addPartner("stays")
 	c.cordon("p2")
 	first, release := c.whilePersisting("p1", time.Minute, nil)
@@ -166,14 +176,45 @@ func TestDrains_OfAPartnerWaitForACopyThatIsOnItsWay(t *testing.T) {
 	}
 }
 
-func TestDrains_OfAMemberFailIfItHasTheLastCopyOfAnother(t *testing.T) {
-	l, c := newTieredWeb(t)
-	l.agents["n1"].Inject(coordinatortest.Drain, coordinatortest.Hang())
-	release := c.rescueToTiers()
-	second := c.beginDrain("n2", 6*time.Second).await("has to wait")
-	release()
-	if got := second.entry(); !strings.Contains(got.GetProblem(), "only on this node and on n1") {
-		t.Errorf("%v; want a problem", got)
+func TestDrains_FailIfBothCopiesOfAPartAreAboutToLeave(t *testing.T) {
+	for name, other := range map[string]string{"n2": "n1", "n1": "partner"} {
+		t.Run(name, func(t *testing.T) {
+			l, c := newTieredWeb(t)
+			if other == "partner" {
+				c.addPartner(other)
+				c.cordon("n2")
+			}
+			l.agents["n1"].Inject(coordinatortest.Drain, coordinatortest.Hang())
+			release := c.rescueToTiers()
+			c.cordon(other)
+			second := c.beginDrain(name, 8*time.Second).await("has to wait")
+			release()
+			if got := second.entry(); !strings.Contains(got.GetProblem(), "only on this node and on "+other) {
+				t.Errorf("%v; want a problem", got)
+			}
+		})
+	}
+}
+
+func TestDrains_OfAPartnerKeepItsCopyIfTheNextCheckpointHangs(t *testing.T) {
+	l, c := newWebWithTwoPartners(t)
+	l.park("n1", coordinatortest.Persist, nil, func() error {
+		_, err := follow(c.TakeCheckpoint(t.Context(), &api.CheckpointRequest{Cluster: "web", Transient: true}))
+		return err
+	})
+	if got := c.beginDrain("p1", 6*time.Second).entry(); got.GetProblem() == "" || len(l.committed("web")) != 2 {
+		t.Errorf("%v, stable checkpoints %v; want a problem, and the copy to be durable", got, l.committed("web"))
+	}
+}
+
+func TestDrains_OfAPartnerDoNotHandOnToMembersThatLeave(t *testing.T) {
+	l, c := newWebWithTwoPartners(t)
+	c.regroup("n2", "another rack")
+	for _, node := range []string{"n1", "n2", "p2"} {
+		c.cordon(node)
+	}
+	if got := c.beginDrain("p1", time.Minute).entry(); got.GetProblem() != "" || len(l.committed("web")) != 2 {
+		t.Errorf("%v, stable checkpoints %v; want the copy to be durable", got, l.committed("web"))
 	}
 }
 

@@ -288,8 +288,8 @@ func (e evacuation) follow(ctx context.Context, entry *api.DrainedCluster, epoch
 	if !entry.GetNotDurable() || entry.GetWaiting() == "" { // or it runs again, or has another problem
 		return
 	}
-	if member := e.strands(last, e.node); member != "" { // the checkpoint had begun before this node's cordon
+	if other := e.strandedWith(last, e.node); other != "" { // the checkpoint had begun before one of the cordons
 		entry.Problem = fmt.Sprintf("its checkpoint is not durable yet, and a part is only on this node and on %s, "+
-			"which is cordoned, too", member)
+			"which is cordoned or lost", other)
 	}
 }

@@ -26,7 +26,7 @@ func holdsParts(c store.Cluster, node string) bool {
 }
 
 // handOn makes a cluster's newest checkpoint independent of a cordoned node. A new transient one avoids that node if
-// there is another partner. Otherwise the newest is drained.
+// other partners stay. Otherwise the newest is drained.
 //
 // begun is nil, or a round that may have chosen the node before its cordon. The result is nil if that leaves no part.
 func (a Admin) handOn(
@@ -34,9 +34,14 @@ func (a Admin) handOn(
 ) *api.DrainedCluster {
 	if name := c.Name; begun != nil {
 		p(&api.Event{Step: stepDrain, Node: node, Text: "waiting for a transient checkpoint of cluster " + name})
+		half, cancel := halfOf(ctx)
+		defer cancel()
+		if holdsParts(c, node) && begun.Settle(half) != nil {
+			a.drainParts(ctx, name, p) // that keeps what the node has, but the verdict depends on the round
+		}
 		err := begun.Settle(ctx)
 		if err == nil {
-			c, err = a.Store.Outline(ctx, name)
+			c, err = a.Store.Cluster(ctx, name)
 		}
 		switch {
 		case errors.Is(err, store.ErrNotFound), err == nil && !holdsParts(c, node):
@@ -46,7 +51,7 @@ func (a Admin) handOn(
 		}
 	}
 	p(&api.Event{Step: stepDrain, Node: node, Text: "handing on the parts of cluster " + c.Name})
-	if life.Of(c).Up() {
+	if life.Of(c).Up() && !errors.Is(a.Operations.TierObstacle(ctx, c), tiers.ErrNoPartner) {
 		if entry := a.replaceParts(ctx, c.Name, node, p); entry != nil {
 			return entry
 		}
@@ -61,11 +66,9 @@ func (a Admin) replaceParts(ctx context.Context, cluster, node string, p operati
 	defer leave()
 	if !ladder.Shared.HandOn.TryLock() {
 		p(&api.Event{Step: stepDrain, Node: node, Text: "the drain of another node is handing on cluster " + cluster})
-		if deadline, hurried := ctx.Deadline(); hurried {
-			half, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
-			defer cancel()
-			ctx = half
-		}
+		half, cancel := halfOf(ctx)
+		defer cancel()
+		ctx = half
 		if wait.Until(ctx, lookEvery, func() (bool, error) { return ladder.Shared.HandOn.TryLock(), nil }) != nil {
 			return nil
 		}
@@ -87,6 +90,14 @@ func (a Admin) replaceParts(ctx context.Context, cluster, node string, p operati
 	}
 }
 
+// halfOf returns a context with half of the time that is left, if that is limited.
+func halfOf(ctx context.Context) (context.Context, context.CancelFunc) {
+	if deadline, hurried := ctx.Deadline(); hurried {
+		return context.WithTimeout(ctx, time.Until(deadline)/2)
+	}
+	return context.WithCancel(ctx)
+}
+
 func (a Admin) drainParts(ctx context.Context, cluster string, p operation.Progress) *api.DrainedCluster {
 	stable, err := a.Operations.Tiers.Drain(ctx, cluster, "", p)
 	if err != nil && !errors.Is(err, tiers.ErrNothing) {
@@ -95,14 +106,18 @@ func (a Admin) drainParts(ctx context.Context, cluster string, p operation.Progr
 	return drained(cluster, stable, nil)
 }
 
-// strands returns a member that is cordoned, and whose second copy is on a node. It is empty if there is none.
-func (a Admin) strands(c store.Cluster, node string) string {
+// strandedWith returns a node that shares a part with this one, and is cordoned or lost. It is empty if there is none.
+func (a Admin) strandedWith(c store.Cluster, node string) string {
 	for _, member := range slices.Sorted(maps.Keys(c.Tier.Partners)) {
-		if c.Tier.Partners[member] != node {
+		other := c.Tier.Partners[member]
+		if other == node {
+			other = member
+		} else if member != node {
 			continue
 		}
-		if info, err := inventory.Lookup(a.Term.Context(), a.Store, member); err != nil || info.GetCordon() != "" {
-			return member
+		if info, err := inventory.Lookup(a.Term.Context(), a.Store, other); err != nil || info.GetCordon() != "" ||
+			!info.GetAlive() {
+			return other
 		}
 	}
 	return ""
