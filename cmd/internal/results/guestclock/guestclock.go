@@ -110,7 +110,11 @@ func Note(ctx context.Context, in shell.Runner, file string, runSince time.Time)
 	}
 	line := Line(guest, host)
 	if !runSince.IsZero() {
-		line = Line(guest.Add(-host.Sub(runSince)), runSince) + line
+		ran := host.Sub(runSince)
+		if earlier := Parse(lines).readings; len(earlier) > 0 { // Parse would skip a reading that precedes the last
+			ran = min(ran, max(guest.Sub(earlier[len(earlier)-1].guest)-time.Nanosecond, 0))
+		}
+		line = Line(guest.Add(-ran), host.Add(-ran)) + line
 	}
 	add := shell.Script{What: "note the time", Body: atHome + `printf %s "$2" >>"$1" || :`, Args: []string{file, line}}
 	_, err = add.Ask(ctx, in)

@@ -80,13 +80,20 @@ func TestNote_DoesNotCountTheStartOfTheShell(t *testing.T) {
 }
 
 func TestNote_CountsFromTheRestart(t *testing.T) {
-	g, now := shelltest.Guest{Home: t.TempDir()}, time.Now()
-	// In the first attempt, the clock of the guests was an hour ahead. They have waited so long, and run for a minute.
-	must(t, os.WriteFile(g.Home+"/clock", []byte(Line(now.Add(-time.Hour), now.Add(-2*time.Hour))), 0o600))
-	c, err := Note(t.Context(), g, "clock", now.Add(-time.Minute))
-	must(t, err)
-	written := now.Add(-time.Second)
-	if got := c.TrueTime(time.Now())(written); got.Sub(written).Abs() > 30*time.Minute {
-		t.Errorf("a file from %v gets the time %v", written, got)
+	for name, ago := range map[string]time.Duration{
+		"long after the last reading": time.Hour,
+		"seemingly before it":         30 * time.Second, // the moment of a restart is an early estimate
+	} {
+		t.Run(name, func(t *testing.T) {
+			g, now := shelltest.Guest{Home: t.TempDir()}, time.Now()
+			// In the first attempt, the clock of the guests was an hour ahead. They have waited so long, and run for a minute.
+			must(t, os.WriteFile(g.Home+"/clock", []byte(Line(now.Add(-ago), now.Add(-ago-time.Hour))), 0o600))
+			c, err := Note(t.Context(), g, "clock", now.Add(-time.Minute))
+			must(t, err)
+			written := now.Add(-time.Second)
+			if got := c.TrueTime(time.Now())(written); got.Sub(written).Abs() > 30*time.Minute {
+				t.Errorf("a file from %v gets the time %v", written, got)
+			}
+		})
 	}
 }
