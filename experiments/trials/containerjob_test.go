@@ -207,7 +207,7 @@ func TestContainer_JobLosesNoLines(t *testing.T) {
 	attempt(true, paused, hangUp)
 }
 
-// It takes about 1 minute.
+// It takes about 2 minutes.
 func TestLong_Container_JobIsSavedIfItsReaderStalls(t *testing.T) {
 	for name, command := range map[string][]string{"consoles": nil, "command": {"--", "/sh", "-c", "/yes"}} {
 		t.Run(name, func(t *testing.T) {
@@ -228,8 +228,11 @@ func TestLong_Container_JobIsSavedIfItsReaderStalls(t *testing.T) {
 			})
 			j.check(job.Process.Signal(syscall.SIGTERM))
 			end(paused)
+			// The pipe is still full, so no message gets out. This attempt has to notice its time limit by itself.
+			_, _, end = j.begin(append([]string{"--time", "45s", "--margin", "20s"}, args...)...)
+			end(paused)
 			j.pipe = nil
-			j.pauseAt("y\ny\n", args, "restarted job-65534-k@")
+			j.pauseAt("y\ny\n", args, "restarted job-65534-k@4 ")
 		})
 	}
 }

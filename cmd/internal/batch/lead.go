@@ -66,6 +66,9 @@ func (r *runner) mayBoot() error { return cmp.Or(r.missCheckpoints(), r.spareCop
 
 // lead anchors a new attempt on all nodes, and leads it.
 func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, error) {
+	notices, flush := r.to.err.Queued() // an attempt that waited for a reader would miss its time limit
+	defer flush()
+	defer r.env.RedirectNotices(notices)()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	warnings := make(chan attempt.Warning, 1)
@@ -89,7 +92,7 @@ func (r *runner) lead(ctx context.Context, held leadership) (attempt.Result, err
 				r.script.Stdin.Signalled()
 			} else if w != attempt.Continued {
 				r.script.Stdin.Doubt()
-				r.to.beginHurry() // the attempt may be blocked in a notice
+				r.to.beginHurry() // the job may be waiting for its reader
 			}
 			if s == os.Interrupt && r.local {
 				r.env.Notice("interrupted: the job is being saved")
