@@ -62,7 +62,7 @@ const maxDigested = 16 << 20
 
 func digestOfFile(path string) string {
 	info, err := os.Stat(path)
-	if err != nil || !info.Mode().IsRegular() {
+	if err != nil || !info.Mode().IsRegular() || leadsToProcess(path) {
 		return ""
 	}
 	if f, err := os.Open(path); err == nil {

@@ -1,6 +1,8 @@
 package given
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -81,6 +83,26 @@ func TestTargetOf_LeavesOutLinksToOpenFiles(t *testing.T) {
 		}
 		if got := targetOf(link); got != "" {
 			t.Errorf("a link to %s is noted as %s", target, got)
+		}
+	}
+}
+
+// In the guests, such a link leads to the command's own output.
+func TestAddFiles_LeavesOutLinksToOpenFiles(t *testing.T) {
+	dir := t.TempDir()
+	output, err := os.Create(t.TempDir() + "/out")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer output.Close()
+	if err := errors.Join(os.Symlink(fmt.Sprint("/dev/fd/", output.Fd()), dir+"/stdout"), os.Symlink("stdout", dir+"/log"),
+		os.Symlink(output.Name(), dir+"/plain"), os.Symlink("loop", dir+"/loop")); err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range map[string]int{"stdout": 0, "log": 0, "loop": 0, "plain": 1} {
+		d := Digests{}
+		if d.AddFiles([]string{"solve", name}, dir, []share.Bind{{Source: dir, At: dir}}, nil); len(d) != want {
+			t.Errorf("%s is noted as %q, want %d entries", name, d, want)
 		}
 	}
 }

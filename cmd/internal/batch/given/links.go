@@ -64,7 +64,15 @@ func targetOf(path string) string {
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		return Resolved(path)
 	}
-	// One step is enough: AddFiles notices where a file is in the end, and /dev/stdout leads elsewhere in each run.
+	// One step is enough: AddFiles notices where a file is in the end.
+	if target := follow(path); !isOfProcess(target) {
+		return target
+	}
+	return ""
+}
+
+// follow returns where a link leads in one step. Other paths lead nowhere.
+func follow(path string) string {
 	target, err := os.Readlink(path)
 	if err != nil {
 		return ""
@@ -72,10 +80,23 @@ func targetOf(path string) string {
 	if !filepath.IsAbs(target) {
 		target = filepath.Join(Resolved(filepath.Dir(path)), target)
 	}
-	if target = placeOf(target); strings.HasPrefix(target, "/proc/") { // as for /dev/fd/1
-		return ""
+	return placeOf(target)
+}
+
+// isOfProcess reports whether a path is like the target of /dev/stdout, which differs in each run and in the guests.
+func isOfProcess(path string) bool { return strings.HasPrefix(path, "/proc/") }
+
+// maxLinks is how many links the kernel follows; see path_resolution(7).
+const maxLinks = 40
+
+// leadsToProcess reports whether a path is a link to a file such as /dev/stdout, even by way of other links.
+func leadsToProcess(path string) bool {
+	for range maxLinks {
+		if path = follow(path); path == "" || isOfProcess(path) {
+			break
+		}
 	}
-	return target
+	return isOfProcess(path)
 }
 
 // placeOf is like Resolved, but does not follow a link at the end of the path.
