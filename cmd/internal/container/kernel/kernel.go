@@ -75,7 +75,8 @@ func Open(path string) (*Kernel, error) {
 	}
 	k.dir = "/lib/modules/" + k.Release
 	if err = k.readLists(); errors.Is(err, fs.ErrNotExist) {
-		return nil, fault.Wrap(fault.NotFound, err, "find the modules of %s", text.Shown(path))
+		return nil, fault.WithHint(fault.Wrap(fault.NotFound, err, "find the modules of %s", text.Shown(path)),
+			"install them, or copy their directory to "+text.Shown(filepath.Join(filepath.Dir(settled), "modules", k.Release)))
 	}
 	return k, err
 }

@@ -98,6 +98,23 @@ func TestModules_OfAnUnpackedPackage(t *testing.T) {
 	}
 }
 
+func TestOpen_SaysWhereMissingModulesBelong(t *testing.T) {
+	mustrun.Need(t, mustrun.GuestImage)
+	k, err := kernel.Open(filepath.Join(mustrun.GuestDir(t), "vmlinuz"))
+	must(t, err)
+	dir, err := filepath.EvalSymlinks(t.TempDir())
+	must(t, err)
+	release := "0" + k.Release[1:] // which is not installed
+	must(t, os.WriteFile(dir+"/vmlinuz", bytes.ReplaceAll(k.Image, []byte(k.Release), []byte(release)), 0o600))
+	place := dir + "/modules/" + release
+	if _, err := kernel.Open(dir + "/vmlinuz"); err == nil || !strings.Contains(err.Error(), place) {
+		t.Fatalf("got %v, want %s", err, place)
+	}
+	must(t, os.CopyFS(place, os.DirFS(filepath.Join(mustrun.GuestDir(t), "modules", k.Release))))
+	_, err = modulesOf(dir + "/vmlinuz")
+	must(t, err)
+}
+
 func TestCopyTo_KeepsAllThatGuestsLoad(t *testing.T) {
 	mustrun.Need(t, mustrun.GuestImage)
 	whole, err := kernel.Open(filepath.Join(mustrun.GuestDir(t), "vmlinuz"))

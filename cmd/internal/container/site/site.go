@@ -87,7 +87,8 @@ func (s Site) OpenKernel() (*kernel.Kernel, error) {
 
 // OtherKernel adds the remedy to an error of the site's kernel.
 func (s Site) OtherKernel(err error) error {
-	return fault.WithHint(err, fmt.Sprintf("name one such as Debian's with kernel in %s, or with %s", s.file, EnvKernel))
+	return fault.WithHint(err,
+		fmt.Sprintf("to use another kernel, such as Debian's, set kernel in %s, or %s", s.file, EnvKernel))
 }
 
 // Init returns the content of fermata-init, which is installed with this program.

@@ -163,8 +163,8 @@ func TestGuest(t *testing.T) {
 		"statuses": {alice(), `echo 'exit 3' >/data/plain; chmod +x /data/plain
 			for c in none ./none /etc/passwd ./plain; do launch $c 2>/dev/null; echo $?; done`,
 			[]string{"127", "127", "126", "3"}},
-		"CR LF": {alice(), `printf '#!/bin/sh\r\n' >/data/s; chmod +x /data/s; launch ./s 2>&1 | grep -o 'CR LF'`,
-			[]string{"CR LF"}},
+		"CR LF": {alice(), `printf '#!/bin/sh\r\n' >/data/s; chmod +x /data/s; launch ./s 2>&1 | grep -o 'CR LF.*'`,
+			[]string{"CR LF, so the name of its interpreter ends with a CR; convert it with dos2unix"}},
 		"holes": {alice(), `echo x | dd of=/data/f bs=1M seek=2 status=none; /.fermata/init data </data/f`,
 			[]string{"2097152 2101248", "end"}},
 		"no directory": {lost, `launch true; echo $?`, []string{

@@ -23,5 +23,5 @@ func Explain(name, path string, err error) error {
 		}
 		_ = f.Close() // only read
 	}
-	return fmt.Errorf("run %s: %s: %w", name, cause, err)
+	return fmt.Errorf("run %s: %w: %s", name, err, cause)
 }
