@@ -105,8 +105,9 @@ func (u usage) beyond(calm usage) time.Duration {
 // estimateLoss enters in a guest's report how much work it has lost since the round began. Write faults count
 // since the last report, because each checkpoint also causes those that track the writes after it.
 //
-// The result is a lower bound. A vCPU that shares a core, caches or memory bandwidth with the agent gets less done in
-// the same running time, and only the guest's program knows how much.
+// The result is usually too low. A vCPU that shares a core, caches or memory bandwidth with the agent gets less done in
+// the same running time, and only the guest's program knows how much. On a full node, it can be too high
+// (docs/limits.md).
 func (w *worker) estimateLoss(g *guestCut) {
 	now := w.session.usageOf(g)
 	crowded := now.since(g.usage).beyond(g.usage.since(w.usage[g.Spec.Name]))

@@ -2473,7 +2473,7 @@ type ScheduleStatus struct {
 	Failures   uint32                 `protobuf:"varint,6,opt,name=failures,proto3" json:"failures,omitempty"`                         // automatic checkpoints that have failed in a row since the newest checkpoint
 	Reason     string                 `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`                              // why the latest automatic checkpoint failed or was missed; empty: neither
 	BoundMs    uint64                 `protobuf:"varint,8,opt,name=bound_ms,json=boundMs,proto3" json:"bound_ms,omitempty"`            // time until the next checkpoint is durable that is rarely exceeded, by the cost model
-	LostMs     uint64                 `protobuf:"varint,9,opt,name=lost_ms,json=lostMs,proto3" json:"lost_ms,omitempty"`               // average of the largest lost_us of each checkpoint, so a lower bound; 0: unknown
+	LostMs     uint64                 `protobuf:"varint,9,opt,name=lost_ms,json=lostMs,proto3" json:"lost_ms,omitempty"`               // average of the largest lost_us of each checkpoint; 0: unknown
 	// The rules in schedule.keep apply only after automatic checkpoints, because an earlier release may have stored them.
 	KeepAfterAutomaticOnly bool `protobuf:"varint,10,opt,name=keep_after_automatic_only,json=keepAfterAutomaticOnly,proto3" json:"keep_after_automatic_only,omitempty"`
 	unknownFields          protoimpl.UnknownFields
@@ -7372,7 +7372,7 @@ type GuestReport struct {
 	Disks             []*DiskReport `protobuf:"bytes,39,rep,name=disks,proto3" json:"disks,omitempty"`
 	HookProblem       string        `protobuf:"bytes,40,opt,name=hook_problem,json=hookProblem,proto3" json:"hook_problem,omitempty"`             // a failure of its hooks that did not abort the checkpoint
 	BuiltOnRestore    bool          `protobuf:"varint,41,opt,name=built_on_restore,json=builtOnRestore,proto3" json:"built_on_restore,omitempty"` // only the memory that was written since the guest's restore was read
-	// lost_us is a lower bound of the time that the checkpoint has taken from each vCPU: the pause, waiting
+	// lost_us is an estimate of the time that the checkpoint has taken from each vCPU: the pause, waiting
 	// for write faults and for processors of the node, and faults in the node's kernel. 0: not estimated.
 	LostUs          uint64 `protobuf:"varint,50,opt,name=lost_us,json=lostUs,proto3" json:"lost_us,omitempty"`
 	FaultWaitUs     uint64 `protobuf:"varint,51,opt,name=fault_wait_us,json=faultWaitUs,proto3" json:"fault_wait_us,omitempty"`           // part of lost_us: waiting for write faults

@@ -24,7 +24,7 @@ type Report struct {
 	Lost          Figure `json:"lost_work_ms"`
 	StopLost      Figure `json:"stop_mode_lost_work_ms"`
 	Noise         Figure `json:"no_checkpoint_lost_work_ms"`
-	EstimatedLost Figure `json:"estimated_lost_work_ms"` // the checkpoints' own lower bound
+	EstimatedLost Figure `json:"estimated_lost_work_ms"` // what the checkpoints have reported
 	Durable       Figure `json:"durable_ms"`
 	Idle          Figure `json:"idle_durable_ms"` // of a checkpoint without new data: what each round costs
 	IdleResumed   Figure `json:"idle_resumed_ms"` // the part of it until the guests run again

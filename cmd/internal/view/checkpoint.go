@@ -108,7 +108,7 @@ type GuestPart struct {
 	MemoryBytes        uint64 `json:"memory_bytes"`            // raw_bytes without disk_bytes
 	MemoryOnDiskBytes  uint64 `json:"memory_on_disk_bytes"`    // memory that was read and equals blocks of disks or base images
 
-	LostMS      float64 `json:"lost_ms,omitempty"`       // lower bound of the time that each of its processors has lost
+	LostMS      float64 `json:"lost_ms,omitempty"`       // estimate of the time that each of its processors has lost
 	FaultWaitMS float64 `json:"fault_wait_ms,omitempty"` // part of lost_ms: waiting for write faults
 
 	HookProblem string `json:"hook_problem,omitempty"` // a failure of its hooks that did not abort the checkpoint
@@ -253,7 +253,7 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 	}
 	f.Add("qemu", c.QEMUVersion)
 	if c.MaxLostMS > 0 && !c.Final {
-		f.Add("lost work", "at least "+render.Millis(c.MaxLostMS)+" ms in the worst affected guest, pause included")
+		f.Add("lost work", "about "+render.Millis(c.MaxLostMS)+" ms in the worst affected guest, pause included")
 	}
 	var spilled uint64
 	for _, g := range c.Guests {
@@ -315,7 +315,7 @@ func (c Checkpoint) WriteTable(w io.Writer) error {
 			f.Add("guest "+g.Name, "its taps may have dropped frames that were not counted; see the log of its agent")
 		}
 		if g.ModeReason != "" {
-			f.Add("guest "+g.Name, "not captured live: "+g.ModeReason)
+			f.Add("guest "+g.Name, "memory not captured live: "+g.ModeReason)
 		}
 		if g.DisksReason != "" {
 			f.Add("guest "+g.Name, "disks were copied during the pause: "+g.DisksReason)
