@@ -33,7 +33,9 @@ func (d Digests) AddVariables(variables surroundings.Variables) {
 func (d Digests) AddFiles(command []string, dir string, binds []share.Bind, before Digests) {
 	for _, path := range namedFiles(command, dir, binds) {
 		if name := fmt.Sprintf("%+q", placeOf(path)); before == nil || before[name] != "" {
-			if digest := digestOfFile(path); digest != "" {
+			if leadsToOutput(path) {
+				d[name] = "output"
+			} else if digest := digestOfFile(path); digest != "" {
 				d[name] = fmt.Sprintf("%s %.8x", digest, sha256.Sum256([]byte(Resolved(path))))
 			}
 		}
@@ -62,7 +64,7 @@ const maxDigested = 16 << 20
 
 func digestOfFile(path string) string {
 	info, err := os.Stat(path)
-	if err != nil || !info.Mode().IsRegular() || leadsToProcess(path) {
+	if err != nil || !info.Mode().IsRegular() {
 		return ""
 	}
 	if f, err := os.Open(path); err == nil {

@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -87,22 +89,39 @@ func TestTargetOf_LeavesOutLinksToOpenFiles(t *testing.T) {
 	}
 }
 
-// In the guests, such a link leads to the command's own output.
-func TestAddFiles_LeavesOutLinksToOpenFiles(t *testing.T) {
+// In the guests, a link to descriptor 1 or 2 leads to the command's own output, which grows.
+func TestAddFiles_ComparesOpenFilesExceptTheOutput(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
 	dir := t.TempDir()
-	output, err := os.Create(t.TempDir() + "/out")
-	if err != nil {
-		t.Fatal(err)
+	file, err := os.Create(t.TempDir() + "/out")
+	must(err)
+	defer file.Close()
+	holder := exec.CommandContext(t.Context(), "sleep", "600")
+	holder.Stdin, holder.Stdout, holder.Stderr, holder.ExtraFiles = file, file, file, []*os.File{file}
+	must(holder.Start())
+	t.Cleanup(func() { _ = holder.Wait() }) // it is killed
+	fd := fmt.Sprintf("/proc/%d/fd/", holder.Process.Pid)
+	for name, target := range map[string]string{
+		"in": fd + "0", "out": fd + "1", "err": fd + "2", "extra": fd + "3", "log": "out", "moved": fd + "1", "loop": "loop",
+	} {
+		must(os.Symlink(target, dir+"/"+name))
 	}
-	defer output.Close()
-	if err := errors.Join(os.Symlink(fmt.Sprint("/dev/fd/", output.Fd()), dir+"/stdout"), os.Symlink("stdout", dir+"/log"),
-		os.Symlink(output.Name(), dir+"/plain"), os.Symlink("loop", dir+"/loop")); err != nil {
-		t.Fatal(err)
-	}
-	for name, want := range map[string]int{"stdout": 0, "log": 0, "loop": 0, "plain": 1} {
-		d := Digests{}
-		if d.AddFiles([]string{"solve", name}, dir, []share.Bind{{Source: dir, At: dir}}, nil); len(d) != want {
-			t.Errorf("%s is noted as %q, want %d entries", name, d, want)
+	command, binds := strings.Fields("in out err extra log moved loop"), []share.Bind{{Source: dir, At: dir}}
+	before, after := Digests{}, Digests{}
+	before.AddFiles(command, dir, binds, nil)
+	_, err = file.WriteString("more")
+	must(errors.Join(err, os.Remove(dir+"/moved"), os.Symlink("result", dir+"/moved")))
+	after.AddFiles(command, dir, binds, before)
+	changed := after.Changed(before)
+	for _, name := range command {
+		got := slices.Contains(changed, strconv.Quote(Resolved(dir)+"/"+name))
+		if want := name == "in" || name == "extra" || name == "moved"; got != want {
+			t.Errorf("%s has changed: %t, want %t", name, got, want)
 		}
 	}
 }

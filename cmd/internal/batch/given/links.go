@@ -64,8 +64,8 @@ func targetOf(path string) string {
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		return Resolved(path)
 	}
-	// One step is enough: AddFiles notices where a file is in the end.
-	if target := follow(path); !isOfProcess(target) {
+	// One step is enough: AddFiles notices where a file is in the end, and /dev/stdout leads elsewhere in each run.
+	if target := follow(path); !strings.HasPrefix(target, "/proc/") { // as for /dev/fd/1
 		return target
 	}
 	return ""
@@ -83,20 +83,18 @@ func follow(path string) string {
 	return placeOf(target)
 }
 
-// isOfProcess reports whether a path is like the target of /dev/stdout, which differs in each run and in the guests.
-func isOfProcess(path string) bool { return strings.HasPrefix(path, "/proc/") }
-
 // maxLinks is how many links the kernel follows; see path_resolution(7).
 const maxLinks = 40
 
-// leadsToProcess reports whether a path is a link to a file such as /dev/stdout, even by way of other links.
-func leadsToProcess(path string) bool {
-	for range maxLinks {
-		if path = follow(path); path == "" || isOfProcess(path) {
-			break
+// leadsToOutput reports whether a path is a link to the standard output or error of a process, even by way of others.
+func leadsToOutput(path string) bool {
+	for links := 0; links < maxLinks && path != ""; links++ {
+		path = follow(path)
+		if is, _ := filepath.Match("/proc/*/fd/[12]", path); is { // the pattern is well-formed
+			return true
 		}
 	}
-	return isOfProcess(path)
+	return false
 }
 
 // placeOf is like Resolved, but does not follow a link at the end of the path.
