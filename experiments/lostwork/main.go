@@ -245,7 +245,7 @@ func goals(rows map[string]*row, full bool) (all []result.Goal) {
 		all = append(all, result.AtMost(of+"lost work over the pause and the agent's share", 1.2, lost/max(floor, 1)))
 	}
 	reported := r.EstimateMS.Median() / max(lost, 1)
-	return append(all, result.AtMost(of+"reported lower bound over the lost work", 1, reported))
+	return append(all, result.AtMost(of+"reported over the lost work", 1, reported))
 }
 
 func columns() []result.Column[row] {
