@@ -14,6 +14,13 @@ import (
 	"fermata/cmd/internal/surroundings"
 )
 
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 func TestAddVariables_LeavesOutOnlyThoseOfTheTerminal(t *testing.T) {
 	for name, counts := range map[string]bool{
 		"TERM": false, "TERM_PROGRAM_VERSION": false, "WINDOWID": false, "WT_SESSION": false, "KDE_SESSION_UID": false,
@@ -48,16 +55,10 @@ func TestNamedFiles_FollowsTheBinds(t *testing.T) {
 func TestAddFiles_FollowsALinkBeforeItGoesUp(t *testing.T) {
 	for dir, name := range map[string]string{"/mnt": "current/../common.in", "/mnt/current": "../common.in"} {
 		top := t.TempDir()
-		must := func(err error) {
-			t.Helper()
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
-		must(os.MkdirAll(top+"/runs/case1", 0o700))
-		must(os.Symlink("runs/case1", top+"/current"))
+		must(t, os.MkdirAll(top+"/runs/case1", 0o700))
+		must(t, os.Symlink("runs/case1", top+"/current"))
 		with := func(content string, before Digests) Digests {
-			must(os.WriteFile(top+"/runs/common.in", []byte(content), 0o600))
+			must(t, os.WriteFile(top+"/runs/common.in", []byte(content), 0o600))
 			d := Digests{}
 			d.AddFiles([]string{"solve", name}, dir, []share.Bind{{Source: top, At: "/mnt"}}, before)
 			return d
@@ -91,31 +92,25 @@ func TestTargetOf_LeavesOutLinksToOpenFiles(t *testing.T) {
 
 // In the guests, a link to descriptor 1 or 2 leads to the command's own output, which grows.
 func TestAddFiles_ComparesOpenFilesExceptTheOutput(t *testing.T) {
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	dir := t.TempDir()
 	file, err := os.Create(t.TempDir() + "/out")
-	must(err)
+	must(t, err)
 	defer file.Close()
 	holder := exec.CommandContext(t.Context(), "sleep", "600")
 	holder.Stdin, holder.Stdout, holder.Stderr, holder.ExtraFiles = file, file, file, []*os.File{file}
-	must(holder.Start())
+	must(t, holder.Start())
 	t.Cleanup(func() { _ = holder.Wait() }) // it is killed
 	fd := fmt.Sprintf("/proc/%d/fd/", holder.Process.Pid)
 	for name, target := range map[string]string{
 		"in": fd + "0", "out": fd + "1", "err": fd + "2", "extra": fd + "3", "log": "out", "moved": fd + "1", "loop": "loop",
 	} {
-		must(os.Symlink(target, dir+"/"+name))
+		must(t, os.Symlink(target, dir+"/"+name))
 	}
 	command, binds := strings.Fields("in out err extra log moved loop"), []share.Bind{{Source: dir, At: dir}}
 	before, after := Digests{}, Digests{}
 	before.AddFiles(command, dir, binds, nil)
 	_, err = file.WriteString("more")
-	must(errors.Join(err, os.Remove(dir+"/moved"), os.Symlink("result", dir+"/moved")))
+	must(t, errors.Join(err, os.Remove(dir+"/moved"), os.Symlink("result", dir+"/moved")))
 	after.AddFiles(command, dir, binds, before)
 	changed := after.Changed(before)
 	for _, name := range command {
