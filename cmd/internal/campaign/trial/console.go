@@ -7,8 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -120,44 +118,6 @@ func (v *visit) dialConsole(ctx context.Context, guest string) (conn *attach.Con
 		}}, conn)
 	})
 	return conn, nil
-}
-
-// watch waits for the first new line that matches a pattern.
-type watch struct {
-	pattern *regexp.Regexp
-	guests  []string
-	found   chan sighting // has room for one
-}
-
-type sighting struct {
-	guest, line string
-	at          time.Time
-}
-
-// addWatch returns the function that removes the watch.
-func (v *visit) addWatch(w *watch) (remove func()) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.watches = append(v.watches, w)
-	return func() {
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		v.watches = slices.DeleteFunc(v.watches, func(other *watch) bool { return other == w })
-	}
-}
-
-// show passes a line to the watches. It always wants more.
-func (v *visit) show(guest, line string) bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.watches = slices.DeleteFunc(v.watches, func(w *watch) bool {
-		matches := slices.Contains(w.guests, guest) && w.pattern.MatchString(line)
-		if matches {
-			w.found <- sighting{guest, line, time.Now()}
-		}
-		return matches
-	})
-	return true
 }
 
 // readLog copies the log of a console from a position on. It returns the position that it has reached, and what the

@@ -88,7 +88,13 @@ func (v *visit) disturb(ctx context.Context, begun time.Time, strikes []*strike,
 	for _, s := range strikes {
 		if s.watch != nil {
 			faults.Go(func() {
-				v.await(striking, window, s)
+				switch seen, found := v.await(ctx, window, s); {
+				case !found:
+				case s.At == 0 && !v.isSlow(s): // it is due, even if its line has ended the load
+					v.inject(ctx, s, seen.at, seen.guest)
+				default:
+					v.inject(striking, s, seen.at, seen.guest)
+				}
 				v.follow(striking, s)
 			})
 		} else if s.timed() {
@@ -129,7 +135,7 @@ func (v *visit) disturb(ctx context.Context, begun time.Time, strikes []*strike,
 func (v *visit) queues(timed []*strike) [][]*strike {
 	slow := map[time.Duration]bool{}
 	for _, s := range timed {
-		slow[s.At] = slow[s.At] || s.isCommand() || v.File.IsProbed(s.Guests) || v.File.IsProbed(s.To)
+		slow[s.At] = slow[s.At] || v.isSlow(s)
 	}
 	byTime := map[time.Duration][]*strike{} // 0: all quick ones
 	for _, s := range timed {
@@ -140,6 +146,11 @@ func (v *visit) queues(timed []*strike) [][]*strike {
 		byTime[key] = append(byTime[key], s)
 	}
 	return slices.Collect(maps.Values(byTime))
+}
+
+// isSlow reports whether a fault runs a command or a probe before it strikes.
+func (v *visit) isSlow(s *strike) bool {
+	return s.isCommand() || v.File.IsProbed(s.Guests) || v.File.IsProbed(s.To)
 }
 
 // heal reports whether all healing steps have passed.

@@ -65,45 +65,6 @@ func (s *strike) boots() bool {
 
 var errTooLate = errors.New("the load ended before it began")
 
-// arm attaches to the consoles in which a fault waits for its pattern.
-func (v *visit) arm(ctx context.Context, s *strike) {
-	if s.When == nil || s.facts.Problem != "" {
-		return
-	}
-	guests, err := s.On.Resolve(v.Guests, s.Fault.GetSeed(), v.lookup(ctx, ""))
-	if err == nil {
-		ctx, cancel := context.WithTimeout(ctx, callTime)
-		defer cancel()
-		err = errors.Join(each(guests, func(g string) error { return v.attach(ctx, g, "") })...)
-	}
-	if s.fail(err); err == nil {
-		s.watch = &watch{pattern: s.When, guests: guests, found: make(chan sighting, 1)}
-	}
-}
-
-// await injects a fault when its pattern shows, unless window has ended by then.
-func (v *visit) await(ctx, window context.Context, s *strike) {
-	var seen sighting
-	select {
-	case seen = <-s.watch.found:
-	case <-window.Done():
-		if len(s.watch.found) == 0 {
-			s.fail(errors.New("no console has shown its pattern" + v.whyUnseen()))
-			return
-		}
-		seen = <-s.watch.found
-	}
-	v.note(seen.at, outcome.Event{Kind: outcome.ConsoleEvent, Guest: seen.guest, Text: oneLine(seen.line)})
-	v.inject(ctx, s, seen.at, seen.guest)
-}
-
-func (s Stage) whyUnseen() string {
-	if slices.ContainsFunc(s.File.Load, func(l scenario.Step) bool { return l.Run != "" }) {
-		return `; "when" sees the output of "run" only if that goes to /dev/console`
-	}
-	return ""
-}
-
 // inject injects a fault at its time after from. match is the guest that has shown its pattern.
 func (v *visit) inject(ctx context.Context, s *strike, from time.Time, match string) {
 	if wait.For(ctx, time.Until(from.Add(s.At))) != nil || ctx.Err() != nil {

@@ -121,6 +121,29 @@ func TestFault_StrikesTheGuestThatShowsItsPattern(t *testing.T) {
 	}
 }
 
+func TestFault_StrikesAtTheLastLineOfTheLoad(t *testing.T) {
+	const typed, strike = "load: [{in: a, type: say saved, expect: saved}]\n", "{kind: reset, guests: match, when: saved"
+	for _, c := range []struct {
+		verdict             outcome.Verdict
+		reason, text, fault string
+	}{
+		{pass, "", typed, strike + "}"},
+		{pass, "", "load: [{in: a, type: say saved}, {in: a, expect: saved}]", strike + "}"},
+		{pass, "", typed + "duration: load", strike + "}"},
+		{open, "the load ended before it began", typed + "duration: load", strike + ", at: 1h}"},
+	} {
+		w := newWorld(t)
+		w.lag = 100 * time.Millisecond
+		w.want(c.verdict, c.reason, passes+c.text, c.fault)
+	}
+}
+
+func TestFault_GivesUpOnAPatternThatOnlyTheLogHas(t *testing.T) {
+	w := newWorld(t)
+	w.print("a", "saved\n")
+	w.want(open, "no console has shown", passes+"duration: 1ms", "{kind: reset, guests: a, when: saved}")
+}
+
 func TestProbes(t *testing.T) {
 	const strike = "{kind: reset, guests: not leader}"
 	for _, probe := range []string{

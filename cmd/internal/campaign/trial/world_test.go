@@ -42,6 +42,7 @@ type world struct {
 
 	faultless map[string]outcome.Load // for the order
 	planeDies bool
+	lag       time.Duration // by which an attached console is behind its log
 
 	mu         sync.Mutex
 	logs       map[string]string // guarded by mu, like all below
@@ -174,7 +175,9 @@ func (w *world) Attach(stream attach.Stream) error {
 			output += "sh: ehco: not found\r\n"
 		}
 		w.print(guest, output)
-		err = stream.Send(&api.AttachReply{Data: []byte(output)})
+		if err = wait.For(stream.Context(), w.lag); err == nil {
+			err = stream.Send(&api.AttachReply{Data: []byte(output)})
+		}
 	}
 	return err
 }
