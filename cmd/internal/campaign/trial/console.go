@@ -137,6 +137,14 @@ func (v *visit) readLog(
 	return end, gap, err
 }
 
+// endOfLog returns the position that the log of a console has reached.
+func (v *visit) endOfLog(ctx context.Context, guest string) (uint64, error) {
+	c := v.consoleOf(guest)
+	end, _, err := v.readLog(ctx, guest, c.read.Load(), false, io.Discard)
+	c.read.Store(end)
+	return end, err
+}
+
 // readWholeLog is for what only the console records.
 func (v *visit) readWholeLog(ctx context.Context, guest string, to io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, callTime)
@@ -216,8 +224,7 @@ type typing struct {
 func (v *visit) typeLine(ctx context.Context, s scenario.Step, guest string) (t typing, err error) {
 	c, input := v.consoleOf(guest), scenario.Expand(s.Type, v.varsOf(guest))
 	if t.guest = guest; s.Expect != nil {
-		t.from, _, err = v.readLog(ctx, guest, c.read.Load(), false, io.Discard)
-		c.read.Store(t.from)
+		t.from, err = v.endOfLog(ctx, guest)
 	}
 	if t.earlier = c.keys.add(input); err == nil {
 		err = v.attach(ctx, guest, input+"\n")

@@ -37,6 +37,11 @@ func (v *visit) connect(ctx context.Context, strikes []*strike) {
 		})
 	})
 	all.Wait()
+	together(strikes, func(s *strike) { // last, so that little is printed between this and begin
+		if s.watch != nil {
+			v.markLogs(ctx, s.watch)
+		}
+	})
 }
 
 // firstSteps returns the load, and the probes that it or the faults use.

@@ -138,10 +138,11 @@ func TestFault_StrikesAtTheLastLineOfTheLoad(t *testing.T) {
 	}
 }
 
-func TestFault_GivesUpOnAPatternThatOnlyTheLogHas(t *testing.T) {
+func TestFault_IgnoresLinesBeforeAndAfterTheLoad(t *testing.T) {
 	w := newWorld(t)
 	w.print("a", "saved\n")
-	w.want(open, "no console has shown", passes+"duration: 1ms", "{kind: reset, guests: a, when: saved}")
+	w.afterLoad = "saved\r\n"
+	w.want(open, "no console has shown", passes+"load: [{host: touch ended}]", "{kind: reset, guests: a, when: saved}")
 }
 
 func TestProbes(t *testing.T) {

@@ -16,6 +16,7 @@ type watch struct {
 	pattern *regexp.Regexp
 	guests  []string
 	found   chan sighting // has room for one
+	from    []typing      // where the logs ended before it began, for the watch of a fault
 }
 
 type sighting struct {
@@ -65,6 +66,20 @@ func (v *visit) arm(ctx context.Context, s *strike) {
 	}
 }
 
+// markLogs notes where the logs of a watch end. It leaves out one that cannot be read.
+func (v *visit) markLogs(ctx context.Context, w *watch) {
+	ctx, cancel := context.WithTimeout(ctx, callTime)
+	defer cancel()
+	w.from = slices.Concat(each(w.guests, func(guest string) []typing {
+		c := v.consoleOf(guest)
+		end, err := v.endOfLog(ctx, guest)
+		if err != nil {
+			return nil
+		}
+		return []typing{{guest, end, len(c.keys.typed())}}
+	})...)
+}
+
 // await returns the line with the pattern of a fault. The fault fails if none has been printed by the end of window.
 func (v *visit) await(ctx, window context.Context, s *strike) (seen sighting, found bool) {
 	if seen, found = s.watch.until(window); !found && v.logsShow(ctx, s.watch) {
@@ -93,13 +108,13 @@ func (w *watch) until(ctx context.Context) (seen sighting, found bool) {
 	}
 }
 
-// logsShow reports whether a guest has printed the pattern of a watch. A load can end with that line before the
-// attached console has passed it on. The log cannot replace the watch, because it also has lines from before the phase.
+// logsShow reports whether a guest has printed the pattern of a watch since markLogs. A load can end with that line
+// before the attached console has passed it on. The log cannot replace the watch, because it has no times.
 func (v *visit) logsShow(ctx context.Context, w *watch) bool {
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
-	return slices.Contains(each(w.guests, func(guest string) outcome.Verdict {
-		return v.scan(ctx, scenario.Step{Forbid: w.pattern}, *v.consoleOf(guest).from.Load(), nil).verdict
+	return slices.Contains(each(w.from, func(at typing) outcome.Verdict {
+		return v.scan(ctx, scenario.Step{Forbid: w.pattern}, at, nil).verdict
 	}), outcome.Fail)
 }
 

@@ -43,11 +43,13 @@ type world struct {
 	faultless map[string]outcome.Load // for the order
 	planeDies bool
 	lag       time.Duration // by which an attached console is behind its log
+	afterLoad string        // what such a console shows when its log has been read while the file "ended" exists
 
 	mu         sync.Mutex
 	logs       map[string]string // guarded by mu, like all below
 	trimmed    int               // bytes that the logs have lost
 	incomplete bool
+	looked     bool // a log has been read while the file "ended" exists
 	injected   []*api.Injection
 }
 
@@ -125,6 +127,7 @@ func (w *world) send(guest string, from int, to func(*api.ConsoleChunk) error) (
 	w.mu.Lock()
 	log := w.logs[guest]
 	from, incomplete := max(from, w.trimmed), w.incomplete
+	w.looked = w.looked || w.has("ended")
 	w.mu.Unlock()
 	if from >= len(log) {
 		return from, nil
@@ -161,6 +164,9 @@ func (w *world) Attach(stream attach.Stream) error {
 	if !req.GetTarget().GetConsole() {
 		return w.Server.Attach(&peeked{stream, req})
 	}
+	if w.afterLoad != "" {
+		return w.showAfterLoad(stream)
+	}
 	guest := req.GetTarget().GetGuest()
 	for err = stream.Send(&api.AttachReply{}); err == nil; {
 		if req, err = stream.Recv(); err != nil {
@@ -180,6 +186,20 @@ func (w *world) Attach(stream attach.Stream) error {
 		}
 	}
 	return err
+}
+
+func (w *world) showAfterLoad(stream attach.Stream) error {
+	if err := stream.Send(&api.AttachReply{}); err != nil {
+		return err
+	}
+	return wait.Until(stream.Context(), time.Millisecond, func() (bool, error) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if !w.looked {
+			return false, nil
+		}
+		return true, stream.Send(&api.AttachReply{Data: []byte(w.afterLoad)})
+	})
 }
 
 func (w *world) Trace(_ *api.TraceRequest, stream grpc.ServerStreamingServer[api.TraceChunk]) error {
