@@ -4,6 +4,7 @@ package given
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -32,14 +33,22 @@ func (d Digests) AddVariables(variables surroundings.Variables) {
 // before, because the others may be results. An entry has the content, and where the file is behind any links.
 func (d Digests) AddFiles(command []string, dir string, binds []share.Bind, before Digests) {
 	for _, path := range namedFiles(command, dir, binds) {
-		if name := fmt.Sprintf("%+q", placeOf(path)); before == nil || before[name] != "" {
-			if leadsToOutput(path) {
-				d[name] = "output"
+		if name := fmt.Sprintf("%+q", withoutOwnPID(placeOf(path))); before == nil || before[name] != "" {
+			if isVolatile(path) || before[name] == volatile && isGone(path) {
+				d[name] = volatile
 			} else if digest := digestOfFile(path); digest != "" {
 				d[name] = fmt.Sprintf("%s %.8x", digest, sha256.Sum256([]byte(Resolved(path))))
 			}
 		}
 	}
+}
+
+// volatile is the entry of a path whose content is not compared.
+const volatile = "output"
+
+func isGone(path string) bool {
+	_, err := os.Lstat(path)
+	return errors.Is(err, os.ErrNotExist)
 }
 
 // Changed returns the names of the entries that differ from those of before. A name may occur twice.

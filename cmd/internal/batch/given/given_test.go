@@ -103,14 +103,17 @@ func TestAddFiles_ComparesOpenFilesExceptTheOutput(t *testing.T) {
 	fd := fmt.Sprintf("/proc/%d/fd/", holder.Process.Pid)
 	for name, target := range map[string]string{
 		"in": fd + "0", "out": fd + "1", "err": fd + "2", "extra": fd + "3", "log": "out", "moved": fd + "1", "loop": "loop",
+		"removed": fd + "1", "thread": fmt.Sprintf("/proc/%d/task/%[1]d/fd/1", holder.Process.Pid),
+		"info": fmt.Sprintf("/proc/%d/fdinfo/3", holder.Process.Pid),
 	} {
 		must(t, os.Symlink(target, dir+"/"+name))
 	}
-	command, binds := strings.Fields("in out err extra log moved loop"), []share.Bind{{Source: dir, At: dir}}
+	command := strings.Fields("in out err extra log moved loop removed thread info")
+	binds := []share.Bind{{Source: dir, At: dir}}
 	before, after := Digests{}, Digests{}
 	before.AddFiles(command, dir, binds, nil)
 	_, err = file.WriteString("more")
-	must(t, errors.Join(err, os.Remove(dir+"/moved"), os.Symlink("result", dir+"/moved")))
+	must(t, errors.Join(err, os.Remove(dir+"/moved"), os.Symlink("result", dir+"/moved"), os.Remove(dir+"/removed")))
 	after.AddFiles(command, dir, binds, before)
 	changed := after.Changed(before)
 	for _, name := range command {
@@ -118,5 +121,17 @@ func TestAddFiles_ComparesOpenFilesExceptTheOutput(t *testing.T) {
 		if want := name == "in" || name == "extra" || name == "moved"; got != want {
 			t.Errorf("%s has changed: %t, want %t", name, got, want)
 		}
+	}
+}
+
+// The next run is another process.
+func TestAddFiles_NamesItsOwnDescriptorWithoutItsProcess(t *testing.T) {
+	file, err := os.Create(t.TempDir() + "/data")
+	must(t, err)
+	defer file.Close()
+	d := Digests{}
+	d.AddFiles(nil, "/", []share.Bind{{Source: fmt.Sprint("/dev/fd/", file.Fd()), At: "/in"}}, nil)
+	if len(d) != 1 || d[fmt.Sprintf(`"/proc/self/fd/%d"`, file.Fd())] == "" {
+		t.Errorf("it is noted as %q", d)
 	}
 }

@@ -86,15 +86,26 @@ func follow(path string) string {
 // maxLinks is how many links the kernel follows; see path_resolution(7).
 const maxLinks = 40
 
-// leadsToOutput reports whether a path is a link to the standard output or error of a process, even by way of others.
-func leadsToOutput(path string) bool {
+// isVolatile reports whether a path leads to the standard output or error of a process, or to a file that the kernel
+// writes in /proc. Those change in each run. Any other descriptor may be an input.
+func isVolatile(path string) bool {
+	path = placeOf(path)
 	for links := 0; links < maxLinks && path != ""; links++ {
-		path = follow(path)
-		if is, _ := filepath.Match("/proc/*/fd/[12]", path); is { // the pattern is well-formed
+		dir, last := filepath.Split(path)
+		if strings.HasPrefix(dir, "/proc/") && (!strings.HasSuffix(dir, "/fd/") || last == "1" || last == "2") {
 			return true
 		}
+		path = follow(path)
 	}
 	return false
+}
+
+// withoutOwnPID returns a path by which the next run, too, knows what this one has in /proc.
+func withoutOwnPID(path string) string {
+	if rest, own := strings.CutPrefix(path, Resolved("/proc/self")+"/"); own {
+		return "/proc/self/" + rest
+	}
+	return path
 }
 
 // placeOf is like Resolved, but does not follow a link at the end of the path.
