@@ -95,7 +95,7 @@ func (v *visit) disturb(ctx context.Context, begun time.Time, strikes []*strike,
 			faults.Go(func() {
 				switch seen, found := v.await(ctx, window, s); {
 				case !found:
-				case s.At == 0 && !v.isSlow(s): // it is due, even if its line has ended the load
+				case s.At == 0 && s.facts.Lingers && !v.isSlow(s): // it has its effect even if its line has ended the load
 					v.inject(ctx, s, seen.at, seen.guest)
 				default:
 					v.inject(striking, s, seen.at, seen.guest)
@@ -129,9 +129,10 @@ func (v *visit) disturb(ctx context.Context, begun time.Time, strikes []*strike,
 	}
 	load()
 	_ = wait.For(ctx, time.Until(begun.Add(v.File.Duration))) // the caller looks at ctx
-	if shut(); v.File.EndsWithLoad {
+	if v.File.EndsWithLoad {
 		stop()
 	}
+	shut()
 	faults.Wait()
 }
 

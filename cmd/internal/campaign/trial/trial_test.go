@@ -131,9 +131,10 @@ func TestFault_StrikesAtTheLastLineOfTheLoad(t *testing.T) {
 		{pass, "", "load: [{in: a, type: say saved}, {in: a, expect: saved}]", strike + "}"},
 		{pass, "", typed + "duration: load", strike + "}"},
 		{open, "the load ended before it began", typed + "duration: load", strike + ", at: 1h}"},
+		{open, "the load ended before it began", typed + "duration: load", "{kind: pause, guests: a, when: saved, for: 1h}"},
 	} {
 		w := newWorld(t)
-		w.lag = 100 * time.Millisecond
+		w.lags = true
 		w.want(c.verdict, c.reason, passes+c.text, c.fault)
 	}
 }

@@ -42,13 +42,14 @@ type world struct {
 
 	faultless map[string]outcome.Load // for the order
 	planeDies bool
-	lag       time.Duration // by which an attached console is behind its log
-	afterLoad string        // what such a console shows when its log has been read while the file "ended" exists
+	lags      bool   // an attached console shows an answer only when a log has been read to its end since
+	afterLoad string // what such a console shows when its log has been read while the file "ended" exists
 
 	mu         sync.Mutex
 	logs       map[string]string // guarded by mu, like all below
 	trimmed    int               // bytes that the logs have lost
 	incomplete bool
+	reads      int  // of a log to its end
 	looked     bool // a log has been read while the file "ended" exists
 	injected   []*api.Injection
 }
@@ -137,6 +138,11 @@ func (w *world) send(guest string, from int, to func(*api.ConsoleChunk) error) (
 
 func (w *world) Console(req *api.ConsoleRequest, stream grpc.ServerStreamingServer[api.ConsoleChunk]) error {
 	at := int(req.GetOffset())
+	if !req.GetFollow() {
+		w.mu.Lock()
+		w.reads++
+		w.mu.Unlock()
+	}
 	return wait.Until(stream.Context(), time.Millisecond, func() (done bool, err error) {
 		at, err = w.send(req.GetGuest(), at, stream.Send)
 		return !req.GetFollow(), err
@@ -180,12 +186,20 @@ func (w *world) Attach(stream attach.Stream) error {
 		if strings.HasPrefix(line, "ehco") {
 			output += "sh: ehco: not found\r\n"
 		}
+		reads := w.readsSoFar()
 		w.print(guest, output)
-		if err = wait.For(stream.Context(), w.lag); err == nil {
+		caughtUp := func() (bool, error) { return !w.lags || w.readsSoFar() > reads, nil }
+		if err = wait.Until(stream.Context(), time.Millisecond, caughtUp); err == nil {
 			err = stream.Send(&api.AttachReply{Data: []byte(output)})
 		}
 	}
 	return err
+}
+
+func (w *world) readsSoFar() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.reads
 }
 
 func (w *world) showAfterLoad(stream attach.Stream) error {
