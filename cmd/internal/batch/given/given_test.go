@@ -90,6 +90,24 @@ func TestTargetOf_LeavesOutLinksToOpenFiles(t *testing.T) {
 	}
 }
 
+// The next run is another process.
+func TestTargetOf_NamesFilesOfProcWithoutItsProcess(t *testing.T) {
+	for target, want := range map[string]string{
+		"/proc/meminfo": "/proc/meminfo", "/proc/self/mounts": "/proc/self/mounts", "/proc/net": "/proc/self/net",
+		"/proc/self": "/proc/self",
+	} {
+		link := t.TempDir() + "/link"
+		must(t, os.Symlink(target, link))
+		if got := targetOf(link); got != want {
+			t.Errorf("a link to %s is noted as %q", target, got)
+		}
+	}
+	d := Digests{}
+	if d.AddBinds([]share.Bind{{Source: "/proc/mounts", At: "/m"}}, "/"); d["the binds"] != `["/proc/self/mounts"]` {
+		t.Errorf("a bind is noted as %q", d)
+	}
+}
+
 // In the guests, a link to descriptor 1 or 2 leads to the command's own output, which grows.
 func TestAddFiles_ComparesOpenFilesExceptTheOutput(t *testing.T) {
 	dir := t.TempDir()

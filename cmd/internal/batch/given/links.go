@@ -19,7 +19,7 @@ func (d Digests) AddBinds(binds []share.Bind, current string) {
 	var sources []string
 	for _, b := range binds {
 		if b.At != current || b.Source != current {
-			sources = append(sources, Resolved(b.Source))
+			sources = append(sources, withoutOwnPID(Resolved(b.Source)))
 		}
 	}
 	d["the binds"] = fmt.Sprintf("%+q", sources)
@@ -62,11 +62,11 @@ func withParents(names []string) []string {
 // targetOf returns where a directory is or a link leads, even to a file that does not exist yet. Other paths have none.
 func targetOf(path string) string {
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
-		return Resolved(path)
+		return withoutOwnPID(Resolved(path))
 	}
 	// One step is enough: AddFiles notices where a file is in the end, and /dev/stdout leads elsewhere in each run.
-	if target := follow(path); !strings.HasPrefix(target, "/proc/") { // as for /dev/fd/1
-		return target
+	if target := follow(path); !isDescriptor(target) {
+		return withoutOwnPID(target)
 	}
 	return ""
 }
@@ -91,8 +91,8 @@ const maxLinks = 40
 func isVolatile(path string) bool {
 	path = placeOf(path)
 	for links := 0; links < maxLinks && path != ""; links++ {
-		dir, last := filepath.Split(path)
-		if strings.HasPrefix(dir, "/proc/") && (!strings.HasSuffix(dir, "/fd/") || last == "1" || last == "2") {
+		last := filepath.Base(path)
+		if strings.HasPrefix(path, "/proc/") && (!isDescriptor(path) || last == "1" || last == "2") {
 			return true
 		}
 		path = follow(path)
@@ -100,10 +100,15 @@ func isVolatile(path string) bool {
 	return false
 }
 
+// isDescriptor reports whether a result of placeOf is an open file of a process, as that for /dev/fd/1 is.
+func isDescriptor(place string) bool {
+	return strings.HasPrefix(place, "/proc/") && filepath.Base(filepath.Dir(place)) == "fd"
+}
+
 // withoutOwnPID returns a path by which the next run, too, knows what this one has in /proc.
 func withoutOwnPID(path string) string {
-	if rest, own := strings.CutPrefix(path, Resolved("/proc/self")+"/"); own {
-		return "/proc/self/" + rest
+	if rest, own := share.Below(Resolved("/proc/self"), path); own {
+		return filepath.Join("/proc/self", rest)
 	}
 	return path
 }
