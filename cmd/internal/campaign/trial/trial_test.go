@@ -143,7 +143,7 @@ func TestFault_IgnoresLinesBeforeAndAfterTheLoad(t *testing.T) {
 	w := newWorld(t)
 	w.print("a", "saved\n")
 	w.afterLoad = "saved\r\n"
-	w.want(open, "no console has shown", passes+"load: [{host: touch ended}]", "{kind: reset, guests: a, when: saved}")
+	w.want(open, "while the load ran", passes+"load: [{host: touch ended}]", "{kind: reset, guests: a, when: saved}")
 }
 
 func TestProbes(t *testing.T) {

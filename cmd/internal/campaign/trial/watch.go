@@ -88,7 +88,7 @@ func (v *visit) await(ctx, window context.Context, s *strike) (seen sighting, fo
 		seen, found = s.watch.until(transit)
 	}
 	if !found {
-		s.fail(errors.New("no console has shown its pattern" + v.whyUnseen()))
+		s.fail(errors.New(`no console has shown its pattern while the load ran or "duration" lasted` + v.whyUnseen()))
 		return seen, false
 	}
 	v.note(seen.at, outcome.Event{Kind: outcome.ConsoleEvent, Guest: seen.guest, Text: oneLine(seen.line)})
