@@ -128,12 +128,16 @@ func (v *visit) disturb(ctx context.Context, begun time.Time, strikes []*strike,
 		})
 	}
 	load()
-	_ = wait.For(ctx, time.Until(begun.Add(v.File.Duration))) // the caller looks at ctx
+	_ = wait.For(ctx, time.Until(begun.Add(v.File.Duration)))            // the caller looks at ctx
+	ended, byLoad := time.Now(), v.File.EndsWithLoad && ctx.Err() == nil // UntilCut halts the load
 	if v.File.EndsWithLoad {
 		stop()
 	}
 	shut()
 	faults.Wait()
+	for _, s := range strikes {
+		s.facts.CutOff = byLoad && s.isCutOffAt(ended)
+	}
 }
 
 // queues divides sorted faults among goroutines. They keep their order, but a probe or command, which may take long,

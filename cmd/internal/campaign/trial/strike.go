@@ -63,6 +63,25 @@ func (s *strike) boots() bool {
 	return slices.Contains([]string{injection.Kill, injection.PowerCut, injection.Reset}, s.Fault.GetKind())
 }
 
+// briefly is how long a load may seem to go on after its last line, because its end is learnt from a log or a login.
+const briefly = 250 * time.Millisecond
+
+// needs returns the time without which a fault has done next to nothing.
+func (s *strike) needs() time.Duration {
+	switch f := s.Fault; {
+	case s.facts.Lingers || f.GetKind() == injection.DiskError:
+		return 0
+	case f.GetCount() > 0 && f.GetKind() != injection.Hold: // it is about single frames
+		return min(briefly, s.Lasts(), time.Duration(f.GetDelayUs())*time.Microsecond)
+	}
+	return min(briefly, s.Lasts())
+}
+
+// isCutOffAt reports whether a fault with a pattern has had less time than it needs, if it is ended at a time.
+func (s *strike) isCutOffAt(end time.Time) bool {
+	return s.When != nil && s.report.Injected && max(end.Sub(s.begun), 0) < s.needs()
+}
+
 var errTooLate = errors.New("the load ended before it began")
 
 // inject injects a fault at its time after from. match is the guest that has shown its pattern.

@@ -17,6 +17,7 @@ import (
 	"fermata/cmd/internal/campaign/trial"
 	"fermata/cmd/internal/container/plan"
 	"fermata/cmd/internal/operatortest"
+	"fermata/internal/machinetest"
 	"fermata/protocol/api"
 	"fermata/protocol/fault"
 	"fermata/protocol/wait/waittest"
@@ -137,6 +138,38 @@ func TestFault_StrikesAtTheLastLineOfTheLoad(t *testing.T) {
 		w.lags = true
 		w.want(c.verdict, c.reason, passes+c.text, c.fault)
 	}
+}
+
+func TestFault_ThatEndsWithTheLoadNeedsTime(t *testing.T) {
+	const load, when = "load: [{in: a, type: say saved, expect: saved}", ", guests: b, when: saved, for: 1h}"
+	const ends, pause, brief = passes + "duration: load\n", "{kind: pause" + when, 200 * time.Millisecond
+	leading := func() *world {
+		w := newWorld(t)
+		w.leads = true
+		return w
+	}
+	for _, c := range []struct{ text, fault string }{
+		{load + "]", pause},
+		{load + "]", "{kind: partition" + when},
+		{load + "]", "{kind: hold, count: 1" + when},
+		{load + "]", "{kind: delay, count: 1, delay: 1s" + when},
+		{"load: [{type: say saved, expect: saved}]", pause},
+	} {
+		machinetest.Promptly(t, brief, "a fault at the load's last line", func() time.Duration {
+			got, err := leading().start(t.Context(), ends+c.text, c.fault)
+			must(t, err)
+			lasted := time.Duration(got.Faults[0].ForUS) * time.Microsecond
+			if lasted <= brief && (got.Verdict != open || !strings.Contains(got.Reason, "an earlier line")) {
+				t.Errorf("%s, %s for %s: %s: %s", c.text, c.fault, lasted, got.Verdict, got.Reason)
+			}
+			return lasted
+		})
+	}
+	for _, needsNoTime := range []string{"drop, count: 1", "disk-error", "power-cut"} {
+		leading().want(pass, "", ends+load+"]", "{kind: "+needsNoTime+when)
+	}
+	leading().want(pass, "", ends+load+", {wait: 2s}]", pause)
+	leading().want(pass, "", passes+load+"]", "{kind: pause, guests: b, when: saved, for: 100ms}")
 }
 
 func TestFault_IgnoresLinesBeforeAndAfterTheLoad(t *testing.T) {
@@ -317,6 +350,20 @@ func TestTypedLoad_IsNotOneThatTheShellRefuses(t *testing.T) {
 		w := newWorld(t)
 		w.print("a", "debian login: root\nwelcome\nsh: other: not found\n")
 		w.want(pass, "", passes+typed+"load: [{in: a, type: "+load+"}]", flip)
+	}
+}
+
+func TestUntilCut_IsNotTheEndOfTheLoad(t *testing.T) {
+	w := newWorld(t)
+	s := w.stage(passes + `duration: load
+load: [{in: a, type: say saving, expect: saved}]
+plans:
+  - faults:
+      - {kind: partition, guests: b, when: saving, for: 1h}
+      - {kind: power-cut, guests: a, when: saving, at: 50ms, for: 1s}`)
+	got, err := trial.UntilCut(1, &trial.Instant{})(t.Context(), s, w.order(s))
+	if must(t, err); strings.Contains(got.Faults[0].Problem, "an earlier line") {
+		t.Errorf("%+v", got.Faults[0])
 	}
 }
 

@@ -44,6 +44,7 @@ type world struct {
 	planeDies bool
 	lags      bool   // an attached console shows an answer only when a log has been read to its end since
 	afterLoad string // what such a console shows when its log has been read while the file "ended" exists
+	leads     bool   // the other way round: a log is followed only after a fault has struck
 
 	mu         sync.Mutex
 	logs       map[string]string // guarded by mu, like all below
@@ -142,11 +143,22 @@ func (w *world) Console(req *api.ConsoleRequest, stream grpc.ServerStreamingServ
 		w.mu.Lock()
 		w.reads++
 		w.mu.Unlock()
+	} else if w.leads {
+		if err := wait.Until(stream.Context(), time.Millisecond, w.isStruck); err != nil {
+			return err
+		}
 	}
 	return wait.Until(stream.Context(), time.Millisecond, func() (done bool, err error) {
 		at, err = w.send(req.GetGuest(), at, stream.Send)
 		return !req.GetFollow(), err
 	})
+}
+
+func (w *world) isStruck() (bool, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	strikes := func(in *api.Injection) bool { return in.GetFault().GetKind() != injection.DiskWatch }
+	return slices.ContainsFunc(w.injected, strikes), nil
 }
 
 // peeked is a call whose first request has been read.

@@ -58,6 +58,7 @@ type Fault struct {
 	Boots     bool // its targets lose their memory, and what is typed while they boot
 	Optional  bool // it may miss, if another fault does not
 	TooLate   bool // its Problem is that the load was over
+	CutOff    bool // the end of the load has ended it as soon as it had begun
 
 	Targets   []string
 	Hits      uint64
@@ -154,6 +155,8 @@ func (f Fault) Flaw() string {
 		return f.Problem
 	case len(f.Unknown) > 0:
 		return "its hits are unknown: " + strings.Join(f.Unknown, "; ")
+	case f.CutOff:
+		return `the fault had hardly begun when "duration: load" ended it; set "when" to an earlier line`
 	case f.Hits == 0:
 		return "it has hit nothing"
 	}

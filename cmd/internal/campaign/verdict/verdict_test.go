@@ -50,6 +50,7 @@ func TestOf(t *testing.T) {
 	absent := func(f facts) { f.Loads[0].Ran, f.Loads[0].To, f.Loads[0].Failure = false, 11, "not found" }
 	optional := func(f facts) { f.Faults[0].Optional = true }
 	misses := func(f facts) { f.Faults[0].Hits = 0 }
+	cutOff := func(f facts) { f.Faults[0].Triggered, f.Faults[0].CutOff = true, true }
 	type change = func(facts)
 	for name, tc := range map[string]struct {
 		changes []change
@@ -100,6 +101,13 @@ func TestOf(t *testing.T) {
 		"a fault at the load's last":   {[]change{late, triggered}, pass, ""},
 		"a fault that is over earlier": {[]change{early}, open, "no load was at work"},
 		"a reset before the load":      {[]change{early, lingers}, pass, ""},
+
+		"a fault that is cut off":     {[]change{cutOff}, open, "an earlier line"},
+		"even if it has hit nothing":  {[]change{cutOff, misses}, open, "an earlier line"},
+		"beside one that is not":      {[]change{cutOff, again}, open, "an earlier line"},
+		"which excuses it":            {[]change{cutOff, optional, again}, pass, ""},
+		"but has broken a check":      {[]change{cutOff, fails}, fail, "audit"},
+		"and the load before a check": {[]change{cutOff, struck, alone(""), fails}, fail, "audit"},
 
 		"a refused fault":    {[]change{func(f facts) { f.Faults[0].Problem = "not here" }}, open, "not here"},
 		"no hit":             {[]change{func(f facts) { f.Faults[0].Hits = 0 }}, open, "hit nothing"},
