@@ -35,6 +35,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"time"
 
@@ -194,6 +195,9 @@ func (p *Plan) decide(ctx context.Context) error {
 		}
 		if garbage {
 			size, err := p.r.Packs.SizeOf(f)
+			if errors.Is(err, fs.ErrNotExist) {
+				continue // a sweep has it
+			}
 			if err != nil {
 				return err
 			}
