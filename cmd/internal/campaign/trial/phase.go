@@ -128,15 +128,15 @@ func (v *visit) disturb(ctx context.Context, begun time.Time, strikes []*strike,
 		})
 	}
 	load()
-	_ = wait.For(ctx, time.Until(begun.Add(v.File.Duration)))            // the caller looks at ctx
-	ended, byLoad := time.Now(), v.File.EndsWithLoad && ctx.Err() == nil // UntilCut halts the load
+	_ = wait.For(ctx, time.Until(begun.Add(v.File.Duration))) // the caller looks at ctx
+	ended := time.Now()
 	if v.File.EndsWithLoad {
 		stop()
 	}
 	shut()
 	faults.Wait()
 	for _, s := range strikes {
-		s.facts.CutOff = byLoad && s.isCutOffAt(ended)
+		s.facts.CutOff = v.File.EndsWithLoad && s.isCutOffAt(ended)
 	}
 }
 

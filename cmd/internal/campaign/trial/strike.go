@@ -71,8 +71,8 @@ func (s *strike) needs() time.Duration {
 	switch f := s.Fault; {
 	case s.facts.Lingers || f.GetKind() == injection.DiskError:
 		return 0
-	case f.GetCount() > 0 && f.GetKind() != injection.Hold: // it is about single frames
-		return min(briefly, s.Lasts(), time.Duration(f.GetDelayUs())*time.Microsecond)
+	case f.GetCount() > 0 && f.GetKind() != injection.Hold && f.GetKind() != injection.Reorder: // single frames
+		return min(briefly, s.Lasts(), time.Duration(f.GetDelayUs()+f.GetJitterUs())*time.Microsecond)
 	}
 	return min(briefly, s.Lasts())
 }

@@ -153,6 +153,8 @@ func TestFault_ThatEndsWithTheLoadNeedsTime(t *testing.T) {
 		{load + "]", "{kind: partition" + when},
 		{load + "]", "{kind: hold, count: 1" + when},
 		{load + "]", "{kind: delay, count: 1, delay: 1s" + when},
+		{load + ", {wait: 50ms}]", "{kind: delay, count: 1, delay: 1ms, jitter: 1s" + when},
+		{load + "]", "{kind: reorder, count: 1" + when},
 		{"load: [{type: say saved, expect: saved}]", pause},
 	} {
 		machinetest.Promptly(t, brief, "a fault at the load's last line", func() time.Duration {
@@ -354,16 +356,19 @@ func TestTypedLoad_IsNotOneThatTheShellRefuses(t *testing.T) {
 }
 
 func TestUntilCut_IsNotTheEndOfTheLoad(t *testing.T) {
-	w := newWorld(t)
-	s := w.stage(passes + `duration: load
-load: [{in: a, type: say saving, expect: saved}]
+	const plans = `
 plans:
   - faults:
       - {kind: partition, guests: b, when: saving, for: 1h}
-      - {kind: power-cut, guests: a, when: saving, at: 50ms, for: 1s}`)
-	got, err := trial.UntilCut(1, &trial.Instant{})(t.Context(), s, w.order(s))
-	if must(t, err); strings.Contains(got.Faults[0].Problem, "an earlier line") {
-		t.Errorf("%+v", got.Faults[0])
+      - {kind: power-cut, guests: a, when: saving, at: 50ms, after: 100ms, for: 1s}`
+	// The first has to be halted. The second ends before that, as a command does that loses its guest.
+	for _, load := range []string{"{in: a, expect: saved}", "{host: " + until("power-cut") + "}"} {
+		w := newWorld(t)
+		s := w.stage(passes + "duration: load\nload: [{in: a, type: say saving}, " + load + "]" + plans)
+		got, err := trial.UntilCut(1, &trial.Instant{})(t.Context(), s, w.order(s))
+		if must(t, err); got.Faults[0].Problem != "" {
+			t.Errorf("%s: %s", load, got.Faults[0].Problem)
+		}
 	}
 }
 
