@@ -52,7 +52,6 @@ func UntilCut(number int, at *Instant) Way {
 			}
 			all, err := c.Operator.ListInjections(ctx, &api.ListInjectionsRequest{Cluster: c.Cluster})
 			for _, s := range strikes {
-				s.facts.CutOff = false // the power cut ends the faults here, however soon it comes
 				if s.id != "" {
 					s.fail(err)
 					c.count(s, all.GetInjections())

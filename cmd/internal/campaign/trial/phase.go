@@ -83,7 +83,8 @@ func (v *visit) begin(strikes []*strike, first bool) time.Time {
 }
 
 // disturb injects the faults, and calls load when those that precede it have begun. It returns when it is time to heal.
-func (v *visit) disturb(ctx context.Context, begun time.Time, strikes []*strike, load func()) {
+// ended is when both the load and "duration" were over.
+func (v *visit) disturb(ctx context.Context, begun time.Time, strikes []*strike, load func()) (ended time.Time) {
 	striking, stop := context.WithCancel(ctx)
 	defer stop()
 	window, shut := context.WithCancel(ctx) // for patterns
@@ -129,15 +130,13 @@ func (v *visit) disturb(ctx context.Context, begun time.Time, strikes []*strike,
 	}
 	load()
 	_ = wait.For(ctx, time.Until(begun.Add(v.File.Duration))) // the caller looks at ctx
-	ended := time.Now()
+	ended = time.Now()
 	if v.File.EndsWithLoad {
 		stop()
 	}
 	shut()
 	faults.Wait()
-	for _, s := range strikes {
-		s.facts.CutOff = v.File.EndsWithLoad && s.isCutOffAt(ended)
-	}
+	return ended
 }
 
 // queues divides sorted faults among goroutines. They keep their order, but a probe or command, which may take long,

@@ -129,12 +129,15 @@ func (c *course) phase(ctx context.Context, faults []scenario.Fault) (*carried, 
 		begun = time.Now() // the times of a phase count from when its load is at work
 	}
 	stopHarness := func() {}
-	c.disturb(ctx, begun, strikes, func() {
+	ended := c.disturb(ctx, begun, strikes, func() {
 		stopHarness = c.driveHarness(ctx)
 		c.load(ctx, begun, c.order.Plan.Phased)
 		load.launches.Wait()
 	})
 	stopHarness()
+	for _, s := range strikes {
+		s.facts.CutOff = c.File.EndsWithLoad && s.isCutOffAt(ended)
+	}
 	if c.stuck = c.clear(ctx, strikes); c.stuck != nil {
 		c.doubt(oneLine("the faults could not be cleared: " + c.stuck.Error()))
 		load.end()
