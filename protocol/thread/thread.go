@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Throwaway runs do on a thread that ends when do returns.
+// Throwaway runs do on a thread that ends when do returns, unless do keeps it by calling runtime.UnlockOSThread.
 //
 // The runtime ends a thread if a goroutine returns while it is locked to it. The main thread is an exception: it would
 // live on, and /proc/self shows its namespaces for the whole process. So do never gets that one.

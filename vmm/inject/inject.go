@@ -28,6 +28,8 @@ import (
 	"strings"
 	"time"
 
+	"fermata/protocol/thread"
+	"fermata/protocol/wait"
 	"fermata/vmm/descriptor"
 
 	"fermata/vmm/yama"
@@ -62,24 +64,36 @@ func With(ctx context.Context, pid int, f func(*Thread) error) error {
 	if err := ctx.Err(); err != nil {
 		return context.Cause(ctx)
 	}
-	done := make(chan error, 1)
-	go func() {
-		// All ptrace requests must come from the same tracing thread (ptrace(2)).
-		runtime.LockOSThread()
+	// All ptrace requests must come from the same tracing thread (ptrace(2)). Only the end of that thread detaches
+	// from one that has not stopped, which would otherwise stop later, and for ever.
+	ending := 0 // the tracing thread, if it ends
+	err := thread.Throwaway(func() error {
 		left, err := with(pid, f)
-		if !left {
+		if left {
+			ending = unix.Gettid()
+		} else {
 			runtime.UnlockOSThread()
-		} // otherwise our thread ends with this goroutine, which makes the kernel detach
-		done <- err
-	}()
-	if err := <-done; err != nil {
+		}
+		return err
+	})
+	if ending != 0 {
+		awaitEnd(ending)
+	}
+	if err != nil {
 		return fmt.Errorf("inject a system call into process %d: %w", pid, err)
 	}
 	return nil
 }
 
+// awaitEnd waits up to stopBudget for one of our threads to end. Until then, the next call would find its tracees taken.
+func awaitEnd(tid int) {
+	ctx, cancel := context.WithTimeout(context.Background(), stopBudget)
+	defer cancel()
+	_ = wait.Until(ctx, 100*time.Microsecond, func() (bool, error) { return unix.Tgkill(os.Getpid(), tid, 0) != nil, nil })
+}
+
 // with implements With on a locked thread. left reports whether we are still attached
-// to a thread, because it has not stopped.
+// to a thread, because it has not stopped, or was killed.
 func with(pid int, f func(*Thread) error) (left bool, err error) {
 	code, err := findCode(pid)
 	if err != nil {
@@ -89,23 +103,22 @@ func with(pid int, f func(*Thread) error) (left bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	failure := ErrGone
 	for _, tid := range tids[:min(len(tids), maxThreads)] {
 		t := &Thread{pid: pid, tid: tid, code: code}
 		switch err := t.seize(); {
 		case errors.Is(err, errNotStopped):
-			left = true // it hangs in the kernel
-			continue
-		case errors.Is(err, unix.ESRCH):
-			continue // it has ended
+			failure = ErrStuck // it hangs in the kernel
+		case errors.Is(err, unix.ESRCH): // it has ended
 		case err != nil:
-			return left, err
+			return left || t.attached, err
+		default:
+			err = errors.Join(f(t), t.release())
+			return left || t.attached, err
 		}
-		return left, errors.Join(f(t), t.release())
+		left = left || t.attached
 	}
-	if !left {
-		return false, ErrGone
-	}
-	return true, ErrStuck
+	return left, failure
 }
 
 // threads lists the threads of a process, beginning with the main thread. In QEMU, that

@@ -28,6 +28,10 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run())
 	case "dying":
 		dieAt()
+	case "stuck":
+		beStuck()
+	case "once":
+		traceOnce()
 	case "tracer":
 		pid, _ := strconv.Atoi(os.Args[1])
 		for {

@@ -18,6 +18,7 @@ type Thread struct {
 	frame    uint64          // address of the signal frame that restores saved; 0 if there is none
 	signals  []unix.Signal   // signals that arrived meanwhile, to be sent again after the release
 	gone     bool            // the thread has ended
+	attached bool            // we have neither detached from it nor reaped it
 }
 
 // maxArgs is the maximum number of arguments of a system call (syscall(2)).
@@ -37,6 +38,7 @@ func (t *Thread) seize() error {
 	case err != nil:
 		return fmt.Errorf("PTRACE_SEIZE: %w", err)
 	}
+	t.attached = true
 	err := t.interrupt()
 	if err == nil {
 		err = t.regs(&t.saved)
@@ -99,14 +101,14 @@ func (t *Thread) wait(deadline time.Time) (unix.WaitStatus, error) {
 		case errors.Is(err, unix.EINTR):
 			continue
 		case errors.Is(err, unix.ECHILD):
-			t.gone = true
+			t.gone, t.attached = true, false
 			return 0, unix.ESRCH
 		case err != nil:
 			return 0, fmt.Errorf("wait4: %w", err)
 		case tid == t.tid && ws.Stopped():
 			return ws, nil
 		case tid == t.tid:
-			t.gone = true // it has ended; if it was the main thread, this wait has reaped the process
+			t.gone, t.attached = true, false // it has ended; if it was the main thread, this wait has reaped the process
 			return 0, unix.ESRCH
 		case time.Now().After(deadline):
 			return 0, errNotStopped
@@ -261,5 +263,6 @@ func (t *Thread) detach() error {
 	if err != nil {
 		return fmt.Errorf("PTRACE_DETACH: %w", err)
 	}
+	t.attached = false
 	return nil
 }
