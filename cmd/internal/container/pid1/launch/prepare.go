@@ -8,7 +8,6 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 
@@ -18,6 +17,7 @@ import (
 	"fermata/cmd/internal/container/plan"
 	"fermata/cmd/internal/mkdirs"
 	"fermata/cmd/internal/surroundings"
+	"fermata/protocol/thread"
 )
 
 // profile gives the commands of a job back to a login shell, whose /etc/profile sets PATH anew.
@@ -93,19 +93,17 @@ func makeFor(u surroundings.User, dir string) error {
 	if err := mkdirs.All(filepath.Dir(dir)); err != nil {
 		return err
 	}
-	// The thread keeps root's right to write anywhere, and ends with the goroutine; see capabilities(7).
-	made := make(chan error)
-	go func() {
-		runtime.LockOSThread()
+	// The thread keeps root's right to write anywhere, and then ends; see capabilities(7).
+	err := thread.Throwaway(func() error {
 		const noSetUIDFixup = 1 << 2 // SECBIT_NO_SETUID_FIXUP
 		err := errors.Join(unix.Prctl(unix.PR_SET_SECUREBITS, noSetUIDFixup, 0, 0, 0),
 			unix.Setfsgid(int(u.Group.GID)), unix.Setfsuid(int(u.UID)))
 		if err == nil {
 			err = os.Mkdir(dir, 0o700)
 		}
-		made <- err
-	}()
-	if err := <-made; !errors.Is(err, fs.ErrExist) { // other guests may share it
+		return err
+	})
+	if !errors.Is(err, fs.ErrExist) { // other guests may share it
 		return err
 	}
 	return nil
