@@ -363,11 +363,17 @@ plans:
       - {kind: power-cut, guests: a, when: saving, at: 50ms, after: 100ms, for: 1s}`
 	// The first has to be halted. The second ends before that, as a command does that loses its guest.
 	for _, load := range []string{"{in: a, expect: saved}", "{host: " + until("power-cut") + "}"} {
-		w := newWorld(t)
-		s := w.stage(passes + "duration: load\nload: [{in: a, type: say saving}, " + load + "]" + plans)
-		got, err := trial.UntilCut(1, &trial.Instant{})(t.Context(), s, w.order(s))
-		if must(t, err); got.Faults[0].Problem != "" {
-			t.Errorf("%s: %s", load, got.Faults[0].Problem)
+		for try := 1; ; try++ { // on a busy machine, the power cut may come before the partition
+			w := newWorld(t)
+			s := w.stage(passes + "duration: load\nload: [{in: a, type: say saving}, " + load + "]" + plans)
+			got, err := trial.UntilCut(1, &trial.Instant{})(t.Context(), s, w.order(s))
+			if must(t, err); !got.Faults[0].Injected && try < machinetest.Attempts {
+				continue
+			}
+			if got.Faults[0].Problem != "" {
+				t.Errorf("%s: %s", load, got.Faults[0].Problem)
+			}
+			break
 		}
 	}
 }
