@@ -3,6 +3,7 @@ package trials
 import (
 	"context"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -50,9 +51,21 @@ func (r *rig) awaitEvent(kind string, after time.Time) history.EntryDocument {
 	e, err := r.AwaitEvent(r.Context(), stepBudget, kind, after)
 	if err != nil {
 		r.must(nil, "events")
+		r.logGuests()
 		r.Fatal(err)
 	}
 	return e
+}
+
+// logGuests shows whether the guests, or their QEMUs, have stopped.
+func (r *rig) logGuests() {
+	r.Helper()
+	consoles, _ := filepath.Glob(filepath.Join(r.Dir, "nodes", "*", "state", "guests", "*", "console.log"))
+	for _, path := range consoles {
+		r.Logf("%s:\n%s", path, labrun.Tail(path))
+	}
+	threads, err := exec.Command("ps", "-L", "-o", "pid,tid,stat,wchan:30,comm", "-C", "qemu-system-x86").Output()
+	r.Logf("threads of QEMUs (%v):\n%s", err, threads)
 }
 
 func (r *rig) awaitCalm() []labrun.Placed {
