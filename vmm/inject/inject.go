@@ -28,7 +28,7 @@ import (
 	"strings"
 	"time"
 
-	"fermata/protocol/thread"
+	"fermata/internal/osthread"
 	"fermata/protocol/wait"
 	"fermata/vmm/descriptor"
 
@@ -58,7 +58,8 @@ const maxThreads = 16
 // With stops one thread of process pid, calls f with it and resumes it. f should do
 // nothing but inject system calls.
 //
-// On error, the process continues as before. With checks ctx only at the beginning.
+// On error, the process continues as before, or as after the caller's death if a call has not
+// returned. With checks ctx only at the beginning.
 // Stopping a thread then takes at most maxThreads times stopBudget.
 func With(ctx context.Context, pid int, f func(*Thread) error) error {
 	if err := ctx.Err(); err != nil {
@@ -67,7 +68,7 @@ func With(ctx context.Context, pid int, f func(*Thread) error) error {
 	// All ptrace requests must come from the same tracing thread (ptrace(2)). Only the end of that thread detaches
 	// from one that has not stopped, which would otherwise stop later, and for ever.
 	ending := 0 // the tracing thread, if it ends
-	err := thread.Throwaway(func() error {
+	err := osthread.Throwaway(func() error {
 		left, err := with(pid, f)
 		if left {
 			ending = unix.Gettid()
