@@ -49,6 +49,9 @@ func (m *Monitor) readEvents(client *qmp.Client) {
 			m.noteEvent(event)
 			m.resets.Note(event)
 			m.witness.Note(event)
+			if event.Name == "SHUTDOWN" {
+				go m.seeOut(client)
+			}
 		}
 	}()
 }

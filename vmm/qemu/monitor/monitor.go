@@ -93,7 +93,7 @@ func (m *Monitor) Client(ctx context.Context) (*qmp.Client, error) {
 	if client, err := m.living(); client != nil || err != nil {
 		return client, err
 	}
-	client, err := qmp.Dial(ctx, m.socket)
+	client, err := m.dial(ctx)
 	if err != nil {
 		return nil, m.Explain(ctx, err)
 	}
