@@ -24,39 +24,43 @@ import (
 // wakeEvery is how often a QEMU is woken that has begun to exit, and does not answer.
 const wakeEvery = 500 * time.Millisecond
 
-// seeOut follows the event SHUTDOWN. It returns when the connection has ended, or QEMU has answered, as it does with
-// -no-shutdown.
+// seeOut is for a QEMU that has begun to exit. It returns when the connection has ended, or QEMU has answered, as it
+// does with -no-shutdown.
 func (m *Monitor) seeOut(client *qmp.Client) {
 	select {
 	case <-client.Done():
-		return
 	case <-time.After(wakeEvery):
-	}
-	for ; ; m.wake() {
-		ctx, cancel := context.WithTimeout(context.Background(), wakeEvery)
-		err := client.Execute(ctx, "query-status", nil, nil)
-		if cancel(); !errors.Is(err, context.DeadlineExceeded) {
-			return
-		}
+		defer m.keepWaking(func() bool { return true })()
+		_ = client.Execute(context.Background(), "query-status", nil, nil) // only its return matters
 	}
 }
 
-// dial connects to the monitor. If QEMU has begun to exit before that, only its log says so.
+// dial connects to the monitor. If QEMU begins to exit before that is done, only its log says so.
 func (m *Monitor) dial(ctx context.Context) (*qmp.Client, error) {
-	dialling, done := context.WithCancel(ctx)
-	defer done()
+	leaves := func() bool { return bytes.Contains(endOf(m.log), []byte(ShutdownTrace)) }
+	defer m.keepWaking(leaves)()
+	client, err := qmp.Dial(ctx, m.socket)
+	if err == nil && leaves() {
+		go m.seeOut(client)
+	}
+	return client, err
+}
+
+// keepWaking wakes QEMU whenever that is due and leaves is true, until stop is called.
+func (m *Monitor) keepWaking(leaves func() bool) (stop func()) {
+	ctx, stop := context.WithCancel(context.Background())
 	go func() {
-		for wait.For(dialling, wakeEvery) == nil {
-			if bytes.Contains(endOf(m.log), []byte(ShutdownTrace)) {
+		for wait.For(ctx, wakeEvery) == nil {
+			if leaves() {
 				m.wake()
 			}
 		}
 	}()
-	return qmp.Dial(ctx, m.socket)
+	return stop
 }
 
-// wake signals each eventfd of QEMU, because nothing says which one belongs to its main loop. The others only make it
-// look for work. A signal would do as well, but the QEMUs of jobs block all that they handle.
+// wake signals each eventfd of QEMU, because nothing says which one belongs to its main loop. The others at most give
+// the ended guest an interrupt. A signal would do as well, but the QEMUs of jobs block all that they handle.
 func (m *Monitor) wake() {
 	dir := fmt.Sprintf("/proc/%d/fd/", m.proc.PID())
 	entries, _ := os.ReadDir(dir) // none if it has ended
@@ -66,8 +70,10 @@ func (m *Monitor) wake() {
 		}
 		fd, _ := strconv.Atoi(e.Name())
 		f, err := m.proc.TakeFile(fd, "eventfd")
-		if err != nil {
+		if errors.Is(err, unix.EBADF) {
 			continue
+		} else if err != nil {
+			return // it has ended, or we may not trace it
 		}
 		// QEMU may have given the number to another file meanwhile.
 		_ = descriptor.With(f, func(own int) (err error) {

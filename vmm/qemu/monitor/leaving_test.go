@@ -33,7 +33,7 @@ const panics = "\xb9\xff\xff\xe2\xfe\xba\x05\x05\xb0\x01\xee\xf4\xf4\xf4\xf4\xf4
 // startQEMU returns the Monitor of a paused QEMU. It has not connected yet.
 func startQEMU(t *testing.T, args ...string) *Monitor {
 	t.Helper()
-	mustrun.Need(t, mustrun.QEMU)
+	mustrun.Need(t, mustrun.QEMU, mustrun.UFFD)
 	path, err := exec.LookPath("qemu-system-x86_64")
 	must(t, err)
 	dir := t.TempDir()
@@ -115,12 +115,14 @@ func TestQEMU_EndsThatHasHungBeforeWeConnect(t *testing.T) {
 
 func TestSeeOut_LeavesAQEMUThatAnswers(t *testing.T) {
 	t.Parallel()
-	m := startQEMU(t)
+	m := startQEMU(t, "-no-shutdown")
 	client, err := m.Client(t.Context())
 	must(t, err)
+	must(t, client.Cont(t.Context()))
+	panicked := func() bool { s, err := m.State(t.Context()); return err == nil && !s.Running }
+	waittest.Until(t, patience, "the panic", panicked)
 	m.seeOut(client)
-	m.wake()
-	if s, err := m.State(t.Context()); err != nil || s.Status != "prelaunch" {
-		t.Errorf("%+v, %v, want the state as before", s, err)
+	if m.wake(); !panicked() {
+		t.Errorf("QEMU has not stayed as it was: %s", m.ExitReason())
 	}
 }
