@@ -52,11 +52,12 @@ func asProcess(t *testing.T, s *operatortest.Server, args ...string) *exec.Cmd {
 	return program(t, os.Args[0], append(s.Flags(), args...)...)
 }
 
-// begin starts cmd. It returns its standard output, and a function that waits for its end.
-func begin(t *testing.T, cmd *exec.Cmd) (*bufio.Reader, func() result) {
+// begin starts cmd. It returns its standard output, and a function that waits for its end. Its standard
+// error also goes to watchers.
+func begin(t *testing.T, cmd *exec.Cmd, watchers ...io.Writer) (*bufio.Reader, func() result) {
 	t.Helper()
 	var stderr strings.Builder
-	cmd.Stderr = &stderr
+	cmd.Stderr = io.MultiWriter(append(watchers, &stderr)...)
 	pipe, err := cmd.StdoutPipe()
 	noErr(t, err)
 	noErr(t, cmd.Start())
@@ -289,7 +290,10 @@ func TestForward_CarriesHalfClosedConnectionsAndOutlastsARollback(t *testing.T) 
 	wantEnd(t, fermata(t, s, "forward", "demo/a", "80:http"), 2, "want [[ADDRESS:]LOCAL:]PORT")
 
 	cmd := asProcess(t, s, "forward", "demo/a", fmt.Sprint("0:", port), "-o", "json")
-	stdout, end := begin(t, cmd)
+	notices, watcher, err := os.Pipe()
+	noErr(t, err)
+	t.Cleanup(func() { _, _ = notices.Close(), watcher.Close() })
+	stdout, end := begin(t, cmd, watcher)
 	var doc view.Forwards
 	noErr(t, json.NewDecoder(stdout).Decode(&doc))
 	connect := func() (client, server *net.TCPConn) {
@@ -304,6 +308,8 @@ func TestForward_CarriesHalfClosedConnectionsAndOutlastsARollback(t *testing.T) 
 	if _, err := io.ReadAll(client); err == nil {
 		t.Error("a rollback looks like the end of the data")
 	}
+	noErr(t, notices.SetDeadline(time.Now().Add(time.Minute)))
+	readUntil(t, notices, "cluster demo was restarted") // it follows the reset, and an interrupt would suppress it
 	for _, clientFirst := range []bool{true, false} {
 		first, second := connect()
 		if !clientFirst {
