@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 
 	"fermata/protocol/api"
+	"fermata/protocol/wait/waittest"
 )
 
 func signed(t *testing.T, ca string, entries ...Revocation) Revocations {
@@ -70,6 +71,8 @@ func TestRevocation_EndsOpenConnectionsAtBothEnds(t *testing.T) {
 		if err := console(t, conn); err != nil {
 			t.Fatal(err)
 		}
+		// gRPC lets calls use a connection just before it shows that state.
+		waittest.Until(t, callTimeout, "the state ready", func() bool { return conn.GetState() == connectivity.Ready })
 		teach(t, c.learns, signed(t, ca, entryOf(c.revoked)))
 		conn.WaitForStateChange(t.Context(), connectivity.Ready)
 		want := "the certificate of " + c.revoked.Peer().String() + " is revoked"
