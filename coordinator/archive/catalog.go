@@ -85,7 +85,8 @@ func (a *Archive) Show(ctx context.Context, cluster string, epoch uint64) (*api.
 	if caller, _ := identity.PeerFromContext(ctx); caller.Role != identity.Viewer { // it may contain secrets
 		out.SpecYaml = m.Spec
 	}
-	switch out.UniqueBytes, err = uniqueBytes(ctx, a.storage(ctx), m); {
+	out.UniqueBytes, err = uniqueBytes(ctx, a.storage(ctx), m)
+	switch err = a.UnlessDeleted(ctx, m.Round(), err); {
 	case errors.Is(err, repository.ErrCorrupt):
 		if known == nil {
 			out.Damage = text.OneLine(err)
