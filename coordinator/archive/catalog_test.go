@@ -8,7 +8,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fermata/imageio/manifest"
 	"fermata/imageio/prune"
 	"fermata/imageio/repository"
 	"fermata/imageio/vfs"
@@ -18,27 +17,8 @@ import (
 
 // TestShow_TellsADeleteFromDamage: the packs of a checkpoint vanish after its manifest has been read.
 func TestShow_TellsADeleteFromDamage(t *testing.T) {
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	ctx, fsys := t.Context(), crashfs.New(1)
-	r, err := repository.Create(ctx, repository.Config{FS: fsys, Dir: "/repo", Patience: -1})
-	check(err)
-	w, err := r.NewWriter(repository.WriterConfig{Cluster: "web", Epoch: 1, Node: "n1"})
-	check(err)
-	const size = 1 << 20
-	ref, err := w.PutBytes(ctx, []byte(strings.Repeat("x", size)))
-	check(err)
-	written, err := w.Finish(ctx)
-	check(err)
-	memory := manifest.Object{Kind: manifest.KindMemory, Name: "ram0", ID: ref.ID, SizeBytes: size}
-	check(r.Commit(ctx, &manifest.Manifest{
-		Cluster: "web", Epoch: 1, CreatedUnixNS: 1, Packs: written.Packs,
-		Guests: []manifest.Guest{{Name: "a", Node: "n1", Objects: []manifest.Object{memory}}},
-	}))
+	r := repositoryWith(t, fsys, []byte(strings.Repeat("x", 1<<20)))
 	show := func(meanwhile func()) (damage string, err error) {
 		meanwhile = sync.OnceFunc(meanwhile)
 		losing := vfs.Around(fsys, func(name string, call func() error) error {
@@ -49,7 +29,7 @@ func TestShow_TellsADeleteFromDamage(t *testing.T) {
 			return &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 		})
 		repo, err := repository.Open(ctx, repository.Config{FS: losing, Dir: "/repo", Patience: -1})
-		check(err)
+		check(t, err)
 		c, err := (&Archive{repo: repo, log: hclog.NewNullLogger()}).Show(ctx, "web", 1)
 		return c.GetDamage(), err
 	}

@@ -7,37 +7,15 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"fermata/imageio/manifest"
 	"fermata/imageio/prune"
-	"fermata/imageio/repository"
 	"fermata/imageio/vfs/crashfs"
 	"fermata/protocol/fault"
 )
 
 // TestReadErrors_GiveNoCheckpointUp: one server of the file system is down, so some files keep failing with EIO.
 func TestReadErrors_GiveNoCheckpointUp(t *testing.T) {
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	ctx, fsys := t.Context(), crashfs.New(1)
-	r, err := repository.Create(ctx, repository.Config{FS: fsys, Dir: "/repo", Patience: -1})
-	check(err)
-	for epoch := uint64(1); epoch <= 2; epoch++ {
-		w, err := r.NewWriter(repository.WriterConfig{Cluster: "web", Epoch: epoch, Node: "n1"})
-		check(err)
-		ref, err := w.PutBytes(ctx, []byte{byte(epoch)})
-		check(err)
-		written, err := w.Finish(ctx)
-		check(err)
-		memory := manifest.Object{Kind: manifest.KindMemory, Name: "ram0", ID: ref.ID, SizeBytes: 1}
-		check(r.Commit(ctx, &manifest.Manifest{
-			Cluster: "web", Epoch: epoch, CreatedUnixNS: 1, Packs: written.Packs,
-			Guests: []manifest.Guest{{Name: "a", Node: "n1", Objects: []manifest.Object{memory}}},
-		}))
-	}
+	r := repositoryWith(t, fsys, []byte{1}, []byte{2})
 	a := &Archive{repo: r, log: hclog.NewNullLogger()}
 	fail := func(suffix string) {
 		fsys.Inject(func(op crashfs.Op) error {
@@ -55,7 +33,7 @@ func TestReadErrors_GiveNoCheckpointUp(t *testing.T) {
 
 	fail(".outcome")
 	list, err := a.List(ctx, "web")
-	check(err)
+	check(t, err)
 	_, allLost := a.NewestOrLost(ctx, "web")
 	if said := list.GetCheckpoints()[0].GetDamage(); !strings.Contains(said, "may be intact") || allLost {
 		t.Errorf("checkpoints that cannot be read count as lost: %s", said)
@@ -63,7 +41,7 @@ func TestReadErrors_GiveNoCheckpointUp(t *testing.T) {
 
 	fail(".pack")
 	_, err = a.Verify(ctx, "web", 1, nil)
-	check(err)
+	check(t, err)
 	if _, err := a.Unsuspected(ctx, "web", 1); fault.ClassOf(err) != fault.Unavailable {
 		t.Errorf("a restart gets %v of class %s, want %s", err, fault.ClassOf(err), fault.Unavailable)
 	}
