@@ -167,15 +167,8 @@ Reads may fail if somebody deletes the checkpoint meanwhile.`,
 			var export nbd.Export
 			do := "serve disk " + args[2]
 			err := o.onRepository(c.Context(), &f, do, "the disk is no longer served", func(ctx context.Context, r *repository.Repository, m *meter) (err error) {
-				if d, doc, err = f.openDisk(ctx, r, m, args); err != nil {
-					return err
-				}
-				data, err := d.Data(ctx)
-				if err != nil {
-					return errors.Join(err, d.Close())
-				}
-				export = nbd.Export{Name: doc.Disk, Size: d.Size(), Reader: d, Data: &data}
-				return nil
+				d, doc, export, err = f.openExport(ctx, r, m, args)
+				return err
 			})
 			if err != nil {
 				return err
@@ -188,6 +181,21 @@ Reads may fail if somebody deletes the checkpoint meanwhile.`,
 	f.addBases(c)
 	c.Flags().StringVar(&socket, "socket", "", "`path` of the socket (default: a temporary one)")
 	return o.Follows(c)
+}
+
+// openExport is like openDisk, and also describes the disk for an NBD server.
+func (f *repositoryFlags) openExport(
+	ctx context.Context, r *repository.Repository, m *meter, args []string,
+) (d *saveddisk.Disk, doc view.SavedDisk, export nbd.Export, err error) {
+	defer func() { err = unlessDeleted(r, args[0], err) }()
+	if d, doc, err = f.openDisk(ctx, r, m, args); err != nil {
+		return nil, doc, export, err
+	}
+	data, err := d.Data(ctx)
+	if err != nil {
+		return nil, doc, export, errors.Join(err, d.Close())
+	}
+	return d, doc, nbd.Export{Name: doc.Disk, Size: d.Size(), Reader: d, Data: &data}, nil
 }
 
 // serveDisk serves an export until ctx ends, and then removes its socket.

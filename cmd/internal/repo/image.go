@@ -278,7 +278,8 @@ renames it to FILE when it is complete and durable.`,
 	return c
 }
 
-func exportImage(ctx context.Context, r *repository.Repository, img *baseimage.Image, file *os.File, format diskfile.Format, progress func(done, total int64)) error {
+func exportImage(ctx context.Context, r *repository.Repository, img *baseimage.Image, file *os.File, format diskfile.Format, progress func(done, total int64)) (err error) {
+	defer func() { err = r.UnlessDeleted(img.Manifest.Round(), err) }()
 	rd, err := r.NewReader(ctx, img.Manifest.Packs)
 	if err != nil {
 		return err

@@ -43,22 +43,50 @@ func (s *Saved) AddFlags(c *cobra.Command) {
 // Named reports whether a flag names the repository.
 func (s *Saved) Named() bool { return s.flags.dir != "" }
 
-func (s *Saved) open(ctx context.Context, id checkpointid.ID) (*repository.Repository, *manifest.Manifest, error) {
-	r, err := s.flags.open(ctx, s.o)
-	if err != nil {
-		return nil, nil, err
-	}
-	m, err := r.Manifest(ctx, id.Cluster, id.Epoch)
-	return r, m, err
-}
-
 // Spec returns the specification in a checkpoint.
 func (s *Saved) Spec(ctx context.Context, id checkpointid.ID) ([]byte, error) {
-	_, m, err := s.open(ctx, id)
+	r, err := s.flags.open(ctx, s.o)
+	if err != nil {
+		return nil, err
+	}
+	m, err := r.Manifest(ctx, id.Cluster, id.Epoch)
 	if err != nil {
 		return nil, err
 	}
 	return m.Spec, nil
+}
+
+// BootFiles returns those of a guest in a checkpoint.
+func (s *Saved) BootFiles(ctx context.Context, id checkpointid.ID, guest string) (kernel, initrd []byte, err error) {
+	r, err := s.flags.open(ctx, s.o)
+	if err != nil {
+		return nil, nil, err
+	}
+	err = readGuest(ctx, r, id, guest, func(g savedGuest) (err error) {
+		if kernel, err = g.bootBytes(ctx, "kernel"); err == nil {
+			initrd, err = g.bootBytes(ctx, "initrd")
+		}
+		return err
+	})
+	return kernel, initrd, err
+}
+
+// BoundFiles writes the disk with those of a guest in a checkpoint to an empty file.
+func (s *Saved) BoundFiles(ctx context.Context, id checkpointid.ID, guest string, to *os.File) error {
+	r, err := s.flags.open(ctx, s.o)
+	if err != nil {
+		return err
+	}
+	return readGuest(ctx, r, id, guest, func(g savedGuest) error {
+		ref, err := g.bootFile(provenance.BindsDisk)
+		if err != nil {
+			return err
+		}
+		if err := to.Truncate(ref.Size); err != nil {
+			return err
+		}
+		return g.reader.ReadImage(ctx, ref, to, repository.ReadOptions{Once: true})
+	})
 }
 
 // savedGuest is a guest in a checkpoint.
@@ -68,17 +96,23 @@ type savedGuest struct {
 	reader *repository.Reader
 }
 
-func (s *Saved) guest(ctx context.Context, id checkpointid.ID, name string) (g savedGuest, _ error) {
-	r, m, err := s.open(ctx, id)
+// readGuest calls read with a guest of a checkpoint, which somebody may delete meanwhile.
+func readGuest(
+	ctx context.Context, r *repository.Repository, id checkpointid.ID, name string, read func(savedGuest) error,
+) error {
+	m, err := r.Manifest(ctx, id.Cluster, id.Epoch)
 	if err != nil {
-		return g, err
+		return err
 	}
 	i := slices.IndexFunc(m.Guests, func(g manifest.Guest) bool { return g.Name == name })
 	if i < 0 {
-		return g, fault.New(fault.NotFound, "%s has no guest %s", id, name)
+		return fault.New(fault.NotFound, "%s has no guest %s", id, name)
 	}
 	reader, err := r.NewReader(ctx, m.Packs)
-	return savedGuest{m.Guests[i], id, reader}, err
+	if err == nil {
+		err = read(savedGuest{m.Guests[i], id, reader})
+	}
+	return r.UnlessDeleted(m.Round(), err)
 }
 
 func (g savedGuest) bootFile(name string) (repository.Ref, error) {
@@ -89,39 +123,12 @@ func (g savedGuest) bootFile(name string) (repository.Ref, error) {
 	return o.Ref(), nil
 }
 
-// BootFiles returns those of a guest in a checkpoint.
-func (s *Saved) BootFiles(ctx context.Context, id checkpointid.ID, guest string) (kernel, initrd []byte, err error) {
-	g, err := s.guest(ctx, id, guest)
+func (g savedGuest) bootBytes(ctx context.Context, name string) ([]byte, error) {
+	ref, err := g.bootFile(name)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	read := func(name string) ([]byte, error) {
-		ref, err := g.bootFile(name)
-		if err != nil {
-			return nil, err
-		}
-		return g.reader.ReadBytes(ctx, ref, maxBootBytes)
-	}
-	if kernel, err = read("kernel"); err == nil {
-		initrd, err = read("initrd")
-	}
-	return kernel, initrd, err
-}
-
-// BoundFiles writes the disk with those of a guest in a checkpoint to an empty file.
-func (s *Saved) BoundFiles(ctx context.Context, id checkpointid.ID, guest string, to *os.File) error {
-	g, err := s.guest(ctx, id, guest)
-	if err != nil {
-		return err
-	}
-	ref, err := g.bootFile(provenance.BindsDisk)
-	if err != nil {
-		return err
-	}
-	if err := to.Truncate(ref.Size); err != nil {
-		return err
-	}
-	return g.reader.ReadImage(ctx, ref, to, repository.ReadOptions{Once: true})
+	return g.reader.ReadBytes(ctx, ref, maxBootBytes)
 }
 
 // explainPurge names the remedy if a checkpoint could not be read because of the image of a container.
