@@ -31,6 +31,9 @@ func (v *visit) command(ctx context.Context, s *strike) {
 		if undone && (r.ran || r.output != "") {
 			s.undo = append(s.undo, places[i])
 		}
+		if r.halted && errors.Is(context.Cause(ctx), errLoadEnded) {
+			r.reason = errLoadEnded.Error()
+		}
 		if !r.passed() {
 			s.fail(errors.New(inPlace(places[i], r)))
 		} else if s.report.Hits++; places[i] != "" {

@@ -85,8 +85,8 @@ func (v *visit) begin(strikes []*strike, first bool) time.Time {
 // disturb injects the faults, and calls load when those that precede it have begun. It returns when it is time to heal.
 // ended is when both the load and "duration" were over.
 func (v *visit) disturb(ctx context.Context, begun time.Time, strikes []*strike, load func()) (ended time.Time) {
-	striking, stop := context.WithCancel(ctx)
-	defer stop()
+	striking, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
 	window, shut := context.WithCancel(ctx) // for patterns
 	defer shut()
 	var faults sync.WaitGroup
@@ -132,7 +132,7 @@ func (v *visit) disturb(ctx context.Context, begun time.Time, strikes []*strike,
 	_ = wait.For(ctx, time.Until(begun.Add(v.File.Duration))) // the caller looks at ctx
 	ended = time.Now()
 	if v.File.EndsWithLoad {
-		stop()
+		stop(errLoadEnded)
 	}
 	shut()
 	faults.Wait()

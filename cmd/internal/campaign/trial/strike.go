@@ -66,10 +66,10 @@ func (s *strike) boots() bool {
 // briefly is how long a load may seem to go on after its last line, because its end is learnt from a log or a login.
 const briefly = 250 * time.Millisecond
 
-// needs returns the time without which a fault has done next to nothing.
+// needs returns the time without which a fault with a pattern has done next to nothing.
 func (s *strike) needs() time.Duration {
 	switch f := s.Fault; {
-	case s.facts.Lingers || f.GetKind() == injection.DiskError:
+	case s.When == nil || s.facts.Lingers || f.GetKind() == injection.DiskError:
 		return 0
 	case f.GetCount() > 0 && f.GetKind() != injection.Hold && f.GetKind() != injection.Reorder: // single frames
 		return min(briefly, s.Lasts(), time.Duration(f.GetDelayUs()+f.GetJitterUs())*time.Microsecond)
@@ -77,12 +77,17 @@ func (s *strike) needs() time.Duration {
 	return min(briefly, s.Lasts())
 }
 
-// isCutOffAt reports whether a fault with a pattern has had less time than it needs, if it is ended at a time.
-func (s *strike) isCutOffAt(end time.Time) bool {
-	return s.When != nil && s.report.Injected && max(end.Sub(s.begun), 0) < s.needs()
+// cutAt notes that the end of the load has ended the fault, unless that was over by then.
+func (s *strike) cutAt(end time.Time) {
+	if after := max(end.Sub(s.begun), 0); s.report.Injected && after < max(s.Lasts(), s.facts.After) {
+		s.facts.Cut = &verdict.Cut{After: after, Needs: s.needs()}
+	}
 }
 
-var errTooLate = errors.New("the load ended before it began")
+var (
+	errTooLate   = errors.New("the load ended before it began")
+	errLoadEnded = errors.New(`"duration: load" stopped its command, because the load ended first`)
+)
 
 // inject injects a fault at its time after from. match is the guest that has shown its pattern.
 func (v *visit) inject(ctx context.Context, s *strike, from time.Time, match string) {

@@ -135,8 +135,10 @@ func (c *course) phase(ctx context.Context, faults []scenario.Fault) (*carried, 
 		load.launches.Wait()
 	})
 	stopHarness()
-	for _, s := range strikes {
-		s.facts.CutOff = c.File.EndsWithLoad && s.isCutOffAt(ended)
+	if c.File.EndsWithLoad {
+		for _, s := range strikes {
+			s.cutAt(ended)
+		}
 	}
 	if c.stuck = c.clear(ctx, strikes); c.stuck != nil {
 		c.doubt(oneLine("the faults could not be cleared: " + c.stuck.Error()))

@@ -174,6 +174,17 @@ func TestFault_ThatEndsWithTheLoadNeedsTime(t *testing.T) {
 	leading().want(pass, "", passes+load+"]", "{kind: pause, guests: b, when: saved, for: 100ms}")
 }
 
+func TestFault_NamesTheEndOfTheLoadAsItsCause(t *testing.T) {
+	const ends, load = passes + "duration: load\n", "load: [{host: 'until test -e begun; do sleep 0.01; done'}]"
+	newWorld(t).want(open, `"duration: load" stopped its command`, ends+load, "{host: touch begun; sleep 600, at: 1ms}")
+	newWorld(t).want(open, `hit nothing, and "duration: load" ended it after`, ends+"load: [{wait: 1ms}]",
+		"{kind: drop, port: 1, for: 1h}")
+	got := newWorld(t).want(open, "hit nothing", ends+"load: [{wait: 50ms}]", "{kind: drop, port: 1, for: 1ms}")
+	if strings.Contains(got.Reason, "duration") {
+		t.Errorf("a fault that was over in time: %s", got.Reason)
+	}
+}
+
 func TestFault_IgnoresLinesBeforeAndAfterTheLoad(t *testing.T) {
 	w := newWorld(t)
 	w.print("a", "saved\n")

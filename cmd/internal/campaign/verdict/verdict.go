@@ -58,7 +58,7 @@ type Fault struct {
 	Boots     bool // its targets lose their memory, and what is typed while they boot
 	Optional  bool // it may miss, if another fault does not
 	TooLate   bool // its Problem is that the load was over
-	CutOff    bool // the end of the load has ended it as soon as it had begun
+	Cut       *Cut // nil unless the end of the load has ended it before its time
 
 	Targets   []string
 	Hits      uint64
@@ -66,6 +66,12 @@ type Fault struct {
 	Unknown   []string          // nodes whose hits are missing
 	Failures  []string          // it has stopped half way
 	Harmless  bool              // by them, it has only done less, so a check that fails all the same counts
+}
+
+// Cut says how long a fault had been in effect when the end of the load ended it.
+type Cut struct {
+	After time.Duration
+	Needs time.Duration // in less time, it has done next to nothing
 }
 
 // deafTime is how long after the end of a fault that boots it a guest certainly reads no input.
@@ -155,8 +161,12 @@ func (f Fault) Flaw() string {
 		return f.Problem
 	case len(f.Unknown) > 0:
 		return "its hits are unknown: " + strings.Join(f.Unknown, "; ")
-	case f.CutOff:
-		return `the fault had hardly begun when "duration: load" ended it; set "when" to an earlier line`
+	case f.Cut != nil && f.Cut.After < f.Cut.Needs:
+		return fmt.Sprintf(`"duration: load" ended it after %s, but it needs %s; set "when" to an earlier line`,
+			f.Cut.After.Truncate(time.Millisecond), f.Cut.Needs)
+	case f.Cut != nil && f.Hits == 0:
+		return fmt.Sprintf(`it has hit nothing, and "duration: load" ended it after %s`,
+			f.Cut.After.Truncate(time.Millisecond))
 	case f.Hits == 0:
 		return "it has hit nothing"
 	}

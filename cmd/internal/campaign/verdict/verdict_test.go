@@ -3,6 +3,7 @@ package verdict_test
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"fermata/cmd/internal/campaign/outcome"
 	"fermata/cmd/internal/campaign/verdict"
@@ -50,7 +51,12 @@ func TestOf(t *testing.T) {
 	absent := func(f facts) { f.Loads[0].Ran, f.Loads[0].To, f.Loads[0].Failure = false, 11, "not found" }
 	optional := func(f facts) { f.Faults[0].Optional = true }
 	misses := func(f facts) { f.Faults[0].Hits = 0 }
-	cutOff := func(f facts) { f.Faults[0].Triggered, f.Faults[0].CutOff = true, true }
+	cutAfter := func(after time.Duration) func(facts) {
+		return func(f facts) {
+			f.Faults[0].Triggered, f.Faults[0].Cut = true, &verdict.Cut{After: after, Needs: 250 * time.Millisecond}
+		}
+	}
+	cutOff, cutLate := cutAfter(249900*time.Microsecond), cutAfter(250*time.Millisecond)
 	type change = func(facts)
 	for name, tc := range map[string]struct {
 		changes []change
@@ -102,7 +108,9 @@ func TestOf(t *testing.T) {
 		"a fault that is over earlier": {[]change{early}, open, "no load was at work"},
 		"a reset before the load":      {[]change{early, lingers}, pass, ""},
 
-		"a fault that is cut off":     {[]change{cutOff}, open, "an earlier line"},
+		"a fault that is cut off":     {[]change{cutOff}, open, "after 249ms, but it needs 250ms"},
+		"one that has had its time":   {[]change{cutLate}, pass, ""},
+		"but no hit meanwhile":        {[]change{cutLate, misses}, open, `nothing, and "duration: load" ended it`},
 		"even if it has hit nothing":  {[]change{cutOff, misses}, open, "an earlier line"},
 		"beside one that is not":      {[]change{cutOff, again}, open, "an earlier line"},
 		"which excuses it":            {[]change{cutOff, optional, again}, pass, ""},
