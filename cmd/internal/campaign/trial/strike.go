@@ -77,9 +77,13 @@ func (s *strike) needs() time.Duration {
 	return min(briefly, s.Lasts())
 }
 
-// cutAt notes that the end of the load has ended the fault, unless that was over by then.
+// cutAt notes that the end of the load has ended the fault, unless that had done all that it could by then.
 func (s *strike) cutAt(end time.Time) {
-	if after := max(end.Sub(s.begun), 0); s.report.Injected && after < max(s.Lasts(), s.facts.After) {
+	done := s.Lasts()
+	if s.facts.Lingers { // it strikes only once
+		done = s.facts.After
+	}
+	if after := max(end.Sub(s.begun), 0); s.report.Injected && after < done {
 		s.facts.Cut = &verdict.Cut{After: after, Needs: s.needs()}
 	}
 }

@@ -179,9 +179,11 @@ func TestFault_NamesTheEndOfTheLoadAsItsCause(t *testing.T) {
 	newWorld(t).want(open, `"duration: load" stopped its command`, ends+load, "{host: touch begun; sleep 600, at: 1ms}")
 	newWorld(t).want(open, `hit nothing, and "duration: load" ended it after`, ends+"load: [{wait: 1ms}]",
 		"{kind: drop, port: 1, for: 1h}")
-	got := newWorld(t).want(open, "hit nothing", ends+"load: [{wait: 50ms}]", "{kind: drop, port: 1, for: 1ms}")
-	if strings.Contains(got.Reason, "duration") {
-		t.Errorf("a fault that was over in time: %s", got.Reason)
+	for _, moreTimeIsNoHelp := range []string{misses, "{kind: kill-process, guests: a, for: 1h}"} {
+		got := newWorld(t).want(open, "hit nothing", ends+"load: [{wait: 50ms}]", moreTimeIsNoHelp)
+		if strings.Contains(got.Reason, "duration") {
+			t.Errorf("%s: %s", moreTimeIsNoHelp, got.Reason)
+		}
 	}
 }
 

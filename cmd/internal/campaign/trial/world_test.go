@@ -246,7 +246,7 @@ func (w *world) Inject(_ context.Context, req *api.InjectRequest) (*api.Injectio
 		return nil, fault.New(fault.Invalid, "not here")
 	case req.GetDryRun():
 		return in, nil
-	case f.GetPort() == 1:
+	case f.GetPort() == 1, f.GetKind() == injection.KillProcess:
 		in.Hits = 0
 	case f.GetPort() == 3:
 		in.Failures = []string{"half way"}

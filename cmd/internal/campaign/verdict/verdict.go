@@ -74,6 +74,10 @@ type Cut struct {
 	Needs time.Duration // in less time, it has done next to nothing
 }
 
+func (c Cut) String() string {
+	return `"duration: load" ended it after ` + c.After.Truncate(time.Millisecond).String()
+}
+
 // deafTime is how long after the end of a fault that boots it a guest certainly reads no input.
 const deafTime = time.Second
 
@@ -162,12 +166,18 @@ func (f Fault) Flaw() string {
 	case len(f.Unknown) > 0:
 		return "its hits are unknown: " + strings.Join(f.Unknown, "; ")
 	case f.Cut != nil && f.Cut.After < f.Cut.Needs:
-		return fmt.Sprintf(`"duration: load" ended it after %s, but it needs %s; set "when" to an earlier line`,
-			f.Cut.After.Truncate(time.Millisecond), f.Cut.Needs)
-	case f.Cut != nil && f.Hits == 0:
-		return fmt.Sprintf(`it has hit nothing, and "duration: load" ended it after %s`,
-			f.Cut.After.Truncate(time.Millisecond))
-	case f.Hits == 0:
+		return fmt.Sprintf(`%s, but it needs %s; set "when" to an earlier line`, f.Cut, f.Cut.Needs)
+	}
+	miss := f.miss()
+	if miss != "" && f.Cut != nil {
+		return fmt.Sprintf("%s, and %s", miss, f.Cut)
+	}
+	return miss
+}
+
+// miss says where the fault has had no effect, or returns "".
+func (f Fault) miss() string {
+	if f.Hits == 0 {
 		return "it has hit nothing"
 	}
 	spared := slices.DeleteFunc(slices.Clone(f.Targets), func(guest string) bool { return f.GuestHits[guest] > 0 })
