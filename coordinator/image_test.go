@@ -1,6 +1,8 @@
 package coordinator_test
 
 import (
+	"cmp"
+	"context"
 	"strings"
 	"syscall"
 	"testing"
@@ -52,6 +54,17 @@ func TestImage_ByNameOnlyAtTheStart(t *testing.T) {
 		report, err := prune.Sweep(ctx, operator)
 		return err == nil && report.Packs == 1
 	})
+
+	add("brief")
+	l.agents["n1"].Inject(coordinatortest.Check, func(ctx context.Context, _ func() error) error {
+		_, err := baseimage.Remove(ctx, operator, "debian")
+		return cmp.Or(err, fault.New(fault.Corrupt, "a pack is missing"))
+	})
+	must(c.CreateCluster(ctx, &api.CreateClusterRequest{
+		SpecYaml: append(specOf("late", "a"), "    disks: [{name: root, image: debian}]\n"...),
+	}))
+	_, err = c.startCluster("late")
+	wantFault(t, err, fault.NotFound, "image debian")
 
 	second := add("second")
 	c.mustCheckpoint("web")

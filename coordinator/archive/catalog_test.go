@@ -1,17 +1,15 @@
 package archive
 
 import (
-	"io/fs"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
 
 	"fermata/imageio/prune"
 	"fermata/imageio/repository"
-	"fermata/imageio/vfs"
 	"fermata/imageio/vfs/crashfs"
+	"fermata/internal/packloss"
 	"fermata/protocol/fault"
 )
 
@@ -20,15 +18,7 @@ func TestShow_TellsADeleteFromDamage(t *testing.T) {
 	ctx, fsys := t.Context(), crashfs.New(1)
 	r := repositoryWith(t, fsys, []byte(strings.Repeat("x", 1<<20)))
 	show := func(meanwhile func()) (damage string, err error) {
-		meanwhile = sync.OnceFunc(meanwhile)
-		losing := vfs.Around(fsys, func(name string, call func() error) error {
-			if !strings.HasSuffix(name, ".pack") {
-				return call()
-			}
-			meanwhile()
-			return &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
-		})
-		repo, err := repository.Open(ctx, repository.Config{FS: losing, Dir: "/repo", Patience: -1})
+		repo, err := repository.Open(ctx, repository.Config{FS: packloss.Of(fsys, meanwhile), Dir: "/repo", Patience: -1})
 		check(t, err)
 		c, err := (&Archive{repo: repo, log: hclog.NewNullLogger()}).Show(ctx, "web", 1)
 		return c.GetDamage(), err

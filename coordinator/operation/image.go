@@ -35,3 +35,12 @@ func (s *start) findImages(ctx context.Context) (err error) {
 	s.target.Images = images
 	return nil
 }
+
+// unlessRemoved returns an error of the start. The nodes check an image before the start holds it, so what they call
+// damage may be its removal.
+func (s *start) unlessRemoved(ctx context.Context, err error) error {
+	for _, img := range s.target.Images {
+		err = s.Archive.UnlessDeleted(ctx, img.Manifest.Round(), err)
+	}
+	return err
+}

@@ -76,7 +76,9 @@ func (s *start) answer(ctx context.Context, _ store.Cluster, _ store.Completion)
 	return s.result(ctx, s.cluster)
 }
 
-func (s *start) plan(ctx context.Context) error { return failed(ctx, s.up, s.choose(ctx)) }
+func (s *start) plan(ctx context.Context) error {
+	return failed(ctx, s.up, s.unlessRemoved(ctx, s.choose(ctx)))
+}
 
 func (s *start) choose(ctx context.Context) error {
 	c, err := s.Store.Cluster(ctx, s.cluster)
@@ -163,7 +165,7 @@ func (s *start) run(ctx context.Context) (*api.Event, error) {
 		err = s.up.Succeed()
 	}
 	if err != nil {
-		return nil, failed(ctx, s.up, err)
+		return nil, failed(ctx, s.up, s.unlessRemoved(ctx, err))
 	}
 	s.Logger.Info("cluster started", "cluster", s.cluster, "epoch", s.up.Epoch(), "guests", len(s.target.Where), "elapsed", time.Since(s.begun))
 	return s.result(ctx, s.cluster)

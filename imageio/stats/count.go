@@ -2,6 +2,7 @@ package stats
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"fermata/imageio/baseimage"
@@ -14,9 +15,10 @@ import (
 
 // counter counts the pages of one repository.
 type counter struct {
-	r     *repository.Repository
-	all   tree.IDSet            // pages counted so far
-	bases map[object.Ref]uint64 // non-zero bytes of the base images counted so far
+	r      *repository.Repository
+	all    tree.IDSet            // pages counted so far
+	unique uint64                // their size
+	bases  map[object.Ref]uint64 // non-zero bytes of the base images counted so far
 }
 
 // trees returns a reader for the trees of a manifest.
@@ -32,6 +34,11 @@ func (n *counter) trees(ctx context.Context, m *manifest.Manifest) (*tree.Reader
 	return rd, rd.FirstFailed
 }
 
+// hasGone reports whether a checkpoint or image could not be counted because somebody has deleted it meanwhile.
+func (n *counter) hasGone(m *manifest.Manifest, err error) bool {
+	return errors.Is(n.r.UnlessDeleted(m.Round(), err), repository.ErrNotFound)
+}
+
 // pages calls visit for the pages of an image that are not all zeros. It returns their size, and
 // that of the pages which it counts for the first time.
 func (n *counter) pages(ctx context.Context, rd *tree.Reader, ref object.Ref, visit func(object.ID)) (nonZero, fresh uint64, err error) {
@@ -45,6 +52,7 @@ func (n *counter) pages(ctx context.Context, rd *tree.Reader, ref object.Ref, vi
 		}
 		return false
 	}})
+	n.unique += fresh
 	return nonZero, fresh, err
 }
 

@@ -95,7 +95,7 @@ type GuestStats struct {
 // page. It reports the number of finished checkpoints to progress.
 //
 // On error: an error of the file system. A checkpoint that cannot be read is no error, but
-// an entry with Err set.
+// an entry with Err set. One that is deleted before it has been counted has no entry.
 func Of(ctx context.Context, r *repository.Repository, progress func(done, total int)) (*Stats, error) {
 	s := &Stats{}
 	if err := s.count(ctx, r, progress); err != nil {
@@ -159,8 +159,9 @@ func (s *Stats) count(ctx context.Context, r *repository.Repository, progress fu
 		if e.Err == nil && catalog.IsOutage(image.Err) {
 			return image.Err
 		}
-		s.Images = append(s.Images, image)
-		s.UniqueBytes += image.NewBytes
+		if e.Err != nil || !n.hasGone(e.Image.Manifest, image.Err) {
+			s.Images = append(s.Images, image)
+		}
 	}
 	for i, e := range entries {
 		progress(i, len(entries))
@@ -174,14 +175,17 @@ func (s *Stats) count(ctx context.Context, r *repository.Repository, progress fu
 			if err := ctx.Err(); err != nil {
 				return err
 			}
+			if n.hasGone(e.Manifest, c.Err) {
+				continue
+			}
 		}
 		s.Checkpoints = append(s.Checkpoints, c)
 		s.RawBytes += c.RawBytes
 		s.NonZeroBytes += c.NonZeroBytes
-		s.UniqueBytes += c.NewBytes
 		s.MemoryBytes += c.MemoryBytes
 		s.DiskBytes += c.DiskBytes
 	}
+	s.UniqueBytes = n.unique
 	for ref, nonZero := range n.bases {
 		s.RawBytes += uint64(ref.Size)
 		s.NonZeroBytes += nonZero

@@ -73,11 +73,15 @@ func refuseImage(m *manifest.Manifest) error {
 // CopyImage is like Copy, for a base image.
 //
 // On error: baseimage.ErrExists if the destination has other content under that name.
-func CopyImage(ctx context.Context, from, to *repository.Repository, name string, progress func(done, total int64)) (CopyReport, error) {
+func CopyImage(ctx context.Context, from, to *repository.Repository, name string,
+	progress func(done, total int64),
+) (_ CopyReport, err error) {
 	img, err := baseimage.Find(ctx, from, name)
 	if err != nil {
 		return CopyReport{}, err
 	}
+	source := img.Manifest.Round()
+	defer func() { err = from.UnlessDeleted(source, err) }()
 	if there, err := baseimage.Find(ctx, to, name); err == nil && there.Ref == img.Ref {
 		there.Manifest.Packs = img.Manifest.Packs // to read them if the image there is damaged
 		return copyAs(ctx, from, destination{r: to}, there.Manifest, progress)

@@ -3,11 +3,8 @@ package repo
 import (
 	"bytes"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
-	"sync"
 	"testing"
 
 	"fermata/cmd/internal/checkpointid"
@@ -17,8 +14,8 @@ import (
 	"fermata/imageio/manifest"
 	"fermata/imageio/prune"
 	"fermata/imageio/repository"
-	"fermata/imageio/vfs"
 	"fermata/imageio/vfs/crashfs"
+	"fermata/internal/packloss"
 	"fermata/protocol/fault"
 	"fermata/vmm/diskfile"
 )
@@ -92,19 +89,13 @@ func TestReaders_TellADeleteFromDamage(t *testing.T) {
 			whole, err := repository.Create(ctx, repository.Config{FS: fsys, Dir: "/repo", Patience: -1})
 			must(t, err)
 			storeWeb(t, whole)
-			remove := sync.OnceFunc(func() {
+			losing := packloss.Of(fsys, func() {
+				if want != fault.NotFound {
+					return
+				}
 				if _, err := prune.Bury(ctx, whole, c.cluster, 1); err != nil {
 					t.Error(err)
 				}
-			})
-			losing := vfs.Around(fsys, func(name string, call func() error) error {
-				if !strings.HasSuffix(name, ".pack") {
-					return call()
-				}
-				if want == fault.NotFound {
-					remove()
-				}
-				return &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 			})
 			r, err := repository.Open(ctx, repository.Config{FS: losing, Dir: "/repo", Patience: -1})
 			must(t, err)
