@@ -18,6 +18,7 @@ import (
 	"fermata/internal/packloss"
 	"fermata/protocol/fault"
 	"fermata/vmm/diskfile"
+	"fermata/vmm/qcow2"
 )
 
 const oneGuest = `name: web
@@ -36,16 +37,18 @@ func storeWeb(t *testing.T, r *repository.Repository) {
 	ctx, data := t.Context(), bytes.Repeat([]byte("x"), 1<<20)
 	w, err := r.NewWriter(repository.WriterConfig{Cluster: "web", Epoch: 1, Node: "n1"})
 	must(t, err)
-	ref, err := w.PutBytes(ctx, data)
-	must(t, err)
+	guest := manifest.Guest{Name: "a", Node: "n1"}
+	put := func(kind manifest.Kind, name string, data []byte) {
+		ref, err := w.PutBytes(ctx, data)
+		must(t, err)
+		o := manifest.Object{Kind: kind, Name: name, ID: ref.ID, SizeBytes: uint64(ref.Size)}
+		guest.Objects = append(guest.Objects, o)
+	}
+	put(manifest.KindBootFile, "kernel", data)
+	put(manifest.KindDiskData, "root", data)
+	put(manifest.KindDiskMap, "root", bytes.Repeat([]byte{0xff}, int(qcow2.ClustersLen(1<<20))))
 	written, err := w.Finish(ctx)
 	must(t, err)
-	guest := manifest.Guest{Name: "a", Node: "n1"}
-	for kind, name := range map[manifest.Kind]string{
-		manifest.KindBootFile: "kernel", manifest.KindDiskData: "root", manifest.KindDiskMap: "root",
-	} {
-		guest.Objects = append(guest.Objects, manifest.Object{Kind: kind, Name: name, ID: ref.ID, SizeBytes: 1 << 20})
-	}
 	must(t, r.Commit(ctx, &manifest.Manifest{
 		Cluster: "web", Epoch: 1, CreatedUnixNS: 1, Packs: written.Packs, Spec: []byte(oneGuest),
 		Guests: []manifest.Guest{guest},
@@ -57,10 +60,7 @@ func storeWeb(t *testing.T, r *repository.Repository) {
 
 // TestReaders_TellADeleteFromDamage: the packs vanish after the manifest has been read.
 func TestReaders_TellADeleteFromDamage(t *testing.T) {
-	ctx := t.Context()
-	display, err := progress.New(ctx, progress.None, io.Discard, false)
-	must(t, err)
-	m := &meter{display: display}
+	ctx, m := t.Context(), silentMeter(t)
 	for name, c := range map[string]struct {
 		cluster string
 		read    func(*repository.Repository) error
@@ -104,4 +104,28 @@ func TestReaders_TellADeleteFromDamage(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestServedDisk_TellsADeleteFromDamage(t *testing.T) {
+	ctx := t.Context()
+	r, err := repository.Create(ctx, repository.Config{Dir: filepath.Join(t.TempDir(), "repo")})
+	must(t, err)
+	storeWeb(t, r)
+	_, err = baseimage.Remove(ctx, r, "base")
+	must(t, err)
+	d, _, export, err := new(repositoryFlags).openExport(ctx, r, silentMeter(t), []string{"web@1", "a", "root"})
+	must(t, err)
+	defer d.Close()
+	_, err = prune.Delete(ctx, r, "web", 1)
+	must(t, err)
+	if _, err := export.Reader.ReadAt(ctx, make([]byte, 512), 0); fault.ClassOf(err) != fault.NotFound {
+		t.Errorf("a read after the delete: %v, want an error of class %s", err, fault.NotFound)
+	}
+}
+
+func silentMeter(t *testing.T) *meter {
+	t.Helper()
+	display, err := progress.New(t.Context(), progress.None, io.Discard, false)
+	must(t, err)
+	return &meter{display: display}
 }

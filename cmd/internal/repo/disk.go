@@ -195,7 +195,19 @@ func (f *repositoryFlags) openExport(
 	if err != nil {
 		return nil, doc, export, errors.Join(err, d.Close())
 	}
-	return d, doc, nbd.Export{Name: doc.Disk, Size: d.Size(), Reader: d, Data: &data}, nil
+	return d, doc, nbd.Export{Name: doc.Disk, Size: d.Size(), Reader: servedDisk{d, r, args[0]}, Data: &data}, nil
+}
+
+// servedDisk reads a disk whose checkpoint somebody may delete meanwhile.
+type servedDisk struct {
+	disk       *saveddisk.Disk
+	repository *repository.Repository
+	checkpoint string
+}
+
+func (s servedDisk) ReadAt(ctx context.Context, p []byte, off int64) (int, error) {
+	n, err := s.disk.ReadAt(ctx, p, off)
+	return n, unlessDeleted(s.repository, s.checkpoint, err)
 }
 
 // serveDisk serves an export until ctx ends, and then removes its socket.
