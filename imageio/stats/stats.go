@@ -185,12 +185,12 @@ func (s *Stats) count(ctx context.Context, r *repository.Repository, progress fu
 		s.MemoryBytes += c.MemoryBytes
 		s.DiskBytes += c.DiskBytes
 	}
-	s.UniqueBytes = n.unique
 	for ref, nonZero := range n.bases {
 		s.RawBytes += uint64(ref.Size)
 		s.NonZeroBytes += nonZero
 		s.BaseBytes += nonZero
 	}
+	s.UniqueBytes = min(n.unique, s.NonZeroBytes) // a guest that was read only in part is in no other sum
 	progress(len(entries), len(entries))
 	return ctx.Err()
 }
