@@ -90,7 +90,7 @@ func (s *strike) cutAt(end time.Time) {
 
 var (
 	errTooLate   = errors.New("the load ended before it began")
-	errLoadEnded = errors.New(`"duration: load" stopped its command, because the load ended first`)
+	errLoadEnded = errors.New(`"duration: load" stopped its command, which must end before the load does`)
 )
 
 // inject injects a fault at its time after from. match is the guest that has shown its pattern.

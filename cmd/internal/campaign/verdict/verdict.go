@@ -170,7 +170,7 @@ func (f Fault) Flaw() string {
 	}
 	miss := f.miss()
 	if miss != "" && f.Cut != nil {
-		return fmt.Sprintf("%s, and %s", miss, f.Cut)
+		return fmt.Sprintf("%s, and %s; let it strike earlier, or the load run longer", miss, f.Cut)
 	}
 	return miss
 }
