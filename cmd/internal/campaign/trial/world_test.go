@@ -31,7 +31,8 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // world is the coordinator of cluster demo. The consoles of its guests a and b echo what is typed, and answer the line
-// "say TEXT" with "GUEST: TEXT". A fault hits once, unless it has port 1. Inject has further ports for mishaps.
+// "say TEXT" with "GUEST: TEXT". A fault hits once, unless it has port 1 or is a kill-process. Inject has further
+// ports for mishaps.
 // Each fault leaves a file with the name of its kind in dir.
 type world struct {
 	*operatortest.Server
