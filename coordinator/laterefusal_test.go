@@ -2,6 +2,7 @@ package coordinator_test
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"testing"
 
@@ -82,9 +83,12 @@ func TestLateRefusal_StartsNoGuestBesideOneThatDoesNotEnd(t *testing.T) {
 	l.refuseAt(coordinatortest.Destroy, fault.Internal, "it does not end", "n1")
 	_, err := c.restart(&api.RestartRequest{Cluster: "web", Rollback: true})
 	wantFault(t, err, fault.NoSpace, "disk full", "it does not end")
-	l.wantPlaces("web", "n1/a")
+	// n1 may have ended a by now: the reply to its next registration orders that, and the refusal does not apply to it.
+	if placed := slices.DeleteFunc(l.guests("web"), func(g string) bool { return g == "n1/a" }); len(placed) > 0 {
+		t.Errorf("guests %v exist, although a did not end on n1", placed)
+	}
 	if n := l.agents["n3"].Calls(coordinatortest.Check); n > 0 {
-		t.Errorf("n3 was offered guests %d times, while a runs on n1", n)
+		t.Errorf("n3 was offered guests %d times, although a did not end on n1", n)
 	}
 }
 
