@@ -39,6 +39,19 @@ func describe(t *testing.T, program, top string) (all map[string]string) {
 	return all
 }
 
+// describeRoot gives describe a timer slack of 10 ms (proc_pid_timerslack_ns(5)). Go's monitor thread would otherwise
+// wake up every 20 µs (sysmon in runtime/proc.go), which takes four fifths of an emulated processor.
+const describeRoot = "echo 10000000 >/proc/$$/timerslack_ns && exec /dev/shm/describe / /dev /proc /sys /.fermata"
+
+// showSpeed prints what tells a guest that is starved from one that is busy, or has a wrong clock.
+func showSpeed(t *testing.T, lab *labrun.Scratch) error {
+	host, _ := exec.CommandContext(t.Context(), "sh", "-c", "top -bn1 -w80 | head -n 13").CombinedOutput()
+	t.Logf("the host:\n%s", host)
+	return lab.Command(t.Context(), t.Output(), nil, "exec", "tree/g1", "--", "sh", "-c",
+		"top -bn1 | head -n 8; cat /proc/uptime; grep -E ': +[0-9]{4}' /proc/interrupts; grep mult /proc/timer_list; "+
+			"dmesg | grep -E 'MHz|unstable|APIC (cal|delta|freq|timer)|hrtimer'")
+}
+
 // compareWithGuest boots an image, and wants the files that describe has found in another tree.
 func compareWithGuest(t *testing.T, image, program string, want map[string]string) {
 	mustrun.Need(t, mustrun.QEMU, mustrun.NetNS, mustrun.GuestImage, mustrun.Tools)
@@ -54,8 +67,9 @@ func compareWithGuest(t *testing.T, image, program string, want map[string]strin
 	must(t, lab.Command(t.Context(), t.Output(), nil, "up", "tree", "--container", image, "--memory", "256MiB",
 		"--accel", "tcg", "--user", "0", "--", "sleep", "1d"))
 	must(t, lab.Command(t.Context(), t.Output(), nil, "cp", program, "tree:/dev/shm/"))
-	must(t, lab.Command(t.Context(), t.Output(), &got, "exec", "tree/g1", "--",
-		"/dev/shm/describe", "/", "/dev", "/proc", "/sys", "/.fermata"))
+	if err := lab.Command(t.Context(), t.Output(), &got, "exec", "tree/g1", "--", "sh", "-c", describeRoot); err != nil {
+		t.Fatal(errors.Join(err, showSpeed(t, lab)))
+	}
 
 	want = maps.Clone(want)
 	// These are the working directory, a shell, the names, and the mounts.
