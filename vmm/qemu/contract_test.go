@@ -116,16 +116,20 @@ func guest(m *qemu.Machine) vmmtest.Guest {
 	}
 }
 
-// diskIO runs a command of qemu-io on a disk, as a request of the guest.
-func diskIO(ctx context.Context, m *qemu.Machine, disk, command string) error {
+// diskIO runs commands of qemu-io on a disk, as requests of the guest.
+func diskIO(ctx context.Context, m *qemu.Machine, disk string, commands ...string) error {
 	mon, err := qmp.Dial(ctx, m.State().WatchdogPath)
 	if err != nil {
 		return err
 	}
 	defer mon.Close()
-	return mon.Execute(ctx, "human-monitor-command", map[string]string{
-		"command-line": fmt.Sprintf("qemu-io -d /machine/peripheral/disk-%s/virtio-backend %q", disk, command),
-	}, nil)
+	var calls []*qmp.Call
+	for _, command := range commands {
+		calls = append(calls, &qmp.Call{Name: "human-monitor-command", Arguments: map[string]string{
+			"command-line": fmt.Sprintf("qemu-io -d /machine/peripheral/disk-%s/virtio-backend %q", disk, command),
+		}})
+	}
+	return mon.Batch(ctx, calls...)
 }
 
 func programFile(t *testing.T) string {

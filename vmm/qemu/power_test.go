@@ -15,9 +15,7 @@ import (
 
 func (v *victim) io(commands ...string) {
 	v.t.Helper()
-	for _, c := range commands {
-		must(v.t, diskIO(v.t.Context(), v.Machine, "data", c))
-	}
+	must(v.t, diskIO(v.t.Context(), v.Machine, "data", commands...))
 }
 
 func (v *victim) cutPower(ctx context.Context, survives func() bool) (writelog.Loss, error) {
@@ -50,7 +48,7 @@ func TestCutPower(t *testing.T) {
 	v := newVictim(t, disk.VirtioBlock)
 	for _, step := range []func(*victim){
 		losesUnflushedWrites, dropsAWatch, losesStalledWrites, tearsWrites, survivesAnInterruption, recordsAcrossCuts,
-		cutsAgain, meetsAFlushInFlight,
+		cutsAgain, meetsAFlushInFlight, meetsWritesDuringFlushes,
 	} {
 		v.io("write -P 1 1M 1M")
 		step(v)
@@ -209,5 +207,31 @@ func meetsAFlushInFlight(v *victim) {
 		v.end(b)
 		content, _ := v.checkpoint(nothing, nothing)
 		wantPages(v.t, content, 12)
+	}
+}
+
+// meetsWritesDuringFlushes has writes end while flushes are under way, and wants each flush taken for the guest's. It
+// does so also below the filters of other faults.
+func meetsWritesDuringFlushes(v *victim) {
+	ctx, disks := v.t.Context(), v.Disks()
+	for _, other := range []disk.Fault{
+		{Effect: disk.Record},
+		{Effect: disk.Fail, IO: disk.Reads},
+		{Effect: disk.Fail, IO: disk.Reads, Sample: disk.Sample{Count: 1}},
+		{Effect: disk.Slow, IOPS: 1e6},
+	} {
+		above, b := v.begin(other), v.begin(disk.Fault{Effect: disk.Watch})
+		for range 50 {
+			v.io("write -P 14 1M 4k", "aio_write -P 14 1M 64k", "aio_write -P 14 1088k 256k", "flush", "aio_flush")
+		}
+		v.io("write -P 14 1M 4k", "flush", "aio_flush", "write -P 15 1M 4k")
+		mark, err := disks.MarkPower(ctx, "data")
+		must(v.t, errors.Join(err, v.Stop(ctx)))
+		want := disk.Damage{Loss: writelog.Loss{Unflushed: 1, Writes: 1, Bytes: 4096}}
+		if got, err := disks.Cut(ctx, mark, disk.Tear{}); err != nil || got != want {
+			v.t.Errorf("beside %+v, the power cut has done %+v, %v, want %+v", other, got, err, want)
+		}
+		v.end(b)
+		v.end(above)
 	}
 }

@@ -127,11 +127,9 @@ func (r *rack) watch(ctx context.Context) error {
 	}
 	err := r.lend(ctx, beforeFile, r.block.Inserted.Image.Size, func(before *options) error {
 		return r.lend(ctx, logFile, 0, func(log *options) error {
-			logger := &options{Driver: "blklogwrites", File: r.ref(floor), Log: log, Interval: endless}
-			return r.do(ctx, addNode(&options{
-				Driver: "copy-before-write", Name: r.id + watch, Target: before,
-				File: &options{Driver: "blkdebug", Errors: failAll(unix.ENOTSUP, "write-zeroes"), Image: logger},
-			}))
+			plain := debugFilter("", &options{Driver: "blklogwrites", File: r.ref(floor), Log: log, Interval: endless})
+			plain.Errors = failAll(unix.ENOTSUP, "write-zeroes")
+			return r.do(ctx, addNode(&options{Driver: "copy-before-write", Name: r.id + watch, Target: before, File: plain}))
 		})
 	})
 	if err != nil {
