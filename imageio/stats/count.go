@@ -93,9 +93,10 @@ func (n *counter) checkpoint(ctx context.Context, m *manifest.Manifest, c *Check
 	var distinct tree.IDSet
 	bases := map[object.Ref]bool{}
 	for _, g := range m.Guests {
+		var unique uint64
 		gs, err := n.guest(ctx, rd, g, func(id object.ID) {
 			if distinct.Add(id) {
-				c.UniqueBytes += object.PageBytes
+				unique += object.PageBytes
 			}
 		})
 		if err != nil {
@@ -109,6 +110,7 @@ func (n *counter) checkpoint(ctx context.Context, m *manifest.Manifest, c *Check
 		}
 		c.RawBytes += gs.RawBytes
 		c.NonZeroBytes += gs.NonZeroBytes
+		c.UniqueBytes += unique
 		c.NewBytes += gs.NewBytes
 		c.MemoryBytes += gs.MemoryBytes
 		c.DiskBytes += gs.DiskBytes

@@ -1,12 +1,9 @@
 package stats_test
 
 import (
-	"bytes"
 	"errors"
 	"testing"
 
-	"fermata/imageio/baseimage"
-	"fermata/imageio/extent"
 	"fermata/imageio/manifest"
 	"fermata/imageio/repository"
 	"fermata/imageio/stats"
@@ -16,30 +13,18 @@ import (
 
 // TestOf_TellsADeleteFromDamage: the packs of an image and a checkpoint vanish after both have been listed.
 func TestOf_TellsADeleteFromDamage(t *testing.T) {
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	const size = 1 << 20
 	ctx, fsys := t.Context(), crashfs.New(1)
-	whole, err := repository.Create(ctx, repository.Config{FS: fsys, Dir: "/repo", Patience: -1})
-	must(err)
-	data := bytes.NewReader(bytes.Repeat([]byte("x"), size))
-	disk := repository.SectionOf(data, 0, size, extent.Of(extent.Extent{Len: size}))
-	img, err := baseimage.Add(ctx, whole, "base", disk, baseimage.AddOptions{})
-	must(err)
+	whole, img := withImage(t, fsys)
 	checkpoint := manifest.Round{Cluster: "web", Epoch: 1}
-	must(whole.Commit(ctx, &manifest.Manifest{
+	must(t, whole.Commit(ctx, &manifest.Manifest{
 		Cluster: "web", Epoch: 1, CreatedUnixNS: 1, Packs: img.Manifest.Packs, Guests: img.Manifest.Guests,
 	}))
 	count := func(meanwhile func()) *stats.Stats {
 		t.Helper()
 		r, err := repository.Open(ctx, repository.Config{FS: packloss.Of(fsys, meanwhile), Dir: "/repo", Patience: -1})
-		must(err)
+		must(t, err)
 		s, err := stats.Of(ctx, r, func(int, int) {})
-		must(err)
+		must(t, err)
 		return s
 	}
 
