@@ -110,6 +110,23 @@ type checked struct {
 	report CheckReport
 }
 
+// toCheck lists the rounds that are committed, and those whose outcome cannot be read.
+func toCheck(ctx context.Context, r *repository.Repository) (rounds []manifest.Round, _ error) {
+	all, err := r.Candidates(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, e := range all {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		if rec, err := r.ReadOutcome(e); err != nil || rec.Outcome == catalog.OutcomeCommitted {
+			rounds = append(rounds, e)
+		}
+	}
+	return rounds, nil
+}
+
 func check(ctx context.Context, r *repository.Repository, opt CheckOptions) (*checked, error) {
 	c := &checked{opt: opt, known: scans{}, again: scans{}, byName: map[string]int{}}
 	if err := opt.validate(); err != nil {
@@ -119,7 +136,7 @@ func check(ctx context.Context, r *repository.Repository, opt CheckOptions) (*ch
 		c.recall = &recall{FS: fsys}
 		return c.recall
 	})
-	all, err := r.Candidates(ctx)
+	all, err := toCheck(ctx, r)
 	if err != nil {
 		return c, err
 	}
