@@ -93,6 +93,9 @@ The columns of the table are:
   NEW       distinct pages that no base image and no earlier checkpoint has
   STORED    bytes that the checkpoint added to the repository
 
+DATA includes kernels, initial RAM disks and the state of devices. The column of
+that name in "checkpoints list" has only memory and disks, so it is smaller.
+
 The command reads only metadata, not page data.`,
 		Example: "  fermata repo stats --repository /shared/fermata\n  fermata repo stats -o json | jq '.checkpoints[] | {id, new_bytes}'",
 		Args:    cobra.NoArgs,
