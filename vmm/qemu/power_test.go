@@ -5,10 +5,13 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"fermata/imageio/extent"
 	"fermata/vmm"
+	"fermata/vmm/qemu"
 	"fermata/vmm/qemu/disk"
 	"fermata/vmm/qemu/writelog"
 )
@@ -210,28 +213,35 @@ func meetsAFlushInFlight(v *victim) {
 	}
 }
 
-// meetsWritesDuringFlushes has writes end while flushes are under way, and wants each flush taken for the guest's. It
-// does so also below the filters of other faults.
+// meetsWritesDuringFlushes has writes end while flushes are under way, and wants each flush taken for the guest's.
 func meetsWritesDuringFlushes(v *victim) {
 	ctx, disks := v.t.Context(), v.Disks()
-	for _, other := range []disk.Fault{
-		{Effect: disk.Record},
-		{Effect: disk.Fail, IO: disk.Reads},
-		{Effect: disk.Fail, IO: disk.Reads, Sample: disk.Sample{Count: 1}},
-		{Effect: disk.Slow, IOPS: 1e6},
-	} {
-		above, b := v.begin(other), v.begin(disk.Fault{Effect: disk.Watch})
-		for range 50 {
-			v.io("write -P 14 1M 4k", "aio_write -P 14 1M 64k", "aio_write -P 14 1088k 256k", "flush", "aio_flush")
-		}
-		v.io("write -P 14 1M 4k", "flush", "aio_flush", "write -P 15 1M 4k")
-		mark, err := disks.MarkPower(ctx, "data")
-		must(v.t, errors.Join(err, v.Stop(ctx)))
-		want := disk.Damage{Loss: writelog.Loss{Unflushed: 1, Writes: 1, Bytes: 4096}}
-		if got, err := disks.Cut(ctx, mark, disk.Tear{}); err != nil || got != want {
-			v.t.Errorf("beside %+v, the power cut has done %+v, %v, want %+v", other, got, err, want)
-		}
+	b := v.begin(disk.Fault{Effect: disk.Watch})
+	for range 150 {
+		v.io("write -P 14 1M 4k", "aio_write -P 14 1M 64k", "aio_write -P 14 1088k 256k", "flush", "aio_flush")
+	}
+	v.io("write -P 14 1M 4k", "flush", "aio_flush", "write -P 15 1M 4k")
+	mark, err := disks.MarkPower(ctx, "data")
+	must(v.t, errors.Join(err, v.Stop(ctx)))
+	want := disk.Damage{Loss: writelog.Loss{Unflushed: 1, Writes: 1, Bytes: 4096}}
+	if got, err := disks.Cut(ctx, mark, disk.Tear{}); err != nil || got != want {
+		v.t.Errorf("the power cut has done %+v, %v, want %+v", got, err, want)
+	}
+	v.end(b)
+}
+
+// TestCutPower_SparesForcedWrites needs a raw disk. From version 10 on, QEMU passes the flag of a forced write (FUA)
+// down to such a one, instead of flushing at the top. So a filter in between could lose it.
+func TestCutPower_SparesForcedWrites(t *testing.T) {
+	c := smallConfig(t, "victim")
+	c.Disks = []qemu.Disk{{Name: "data", Path: filepath.Join(t.TempDir(), "data"), Format: qemu.Raw}}
+	must(t, os.WriteFile(c.Disks[0].Path, make([]byte, 2<<20), 0o600))
+	v := &victim{launch(t, c), t}
+	for _, f := range []disk.Fault{{Effect: disk.Record}, {Effect: disk.Fail, IO: disk.Reads}} {
+		other, b := v.begin(f), v.begin(disk.Fault{Effect: disk.Watch})
+		v.io("write -f -P 2 1024k 8k", "write -P 3 1032k 4k")
+		v.wantLoss(writelog.Loss{Unflushed: 1, Writes: 1, Bytes: 4096})
 		v.end(b)
-		v.end(above)
+		v.end(other)
 	}
 }

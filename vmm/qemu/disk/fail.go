@@ -71,33 +71,29 @@ func (r *rack) fail(ctx context.Context, f Fault) error {
 		return err
 	}
 	var calls []*qmp.Call
-	below := r.ref(middle)
-	if f.IO.selects(Flushes) && f.Sample.all() {
+	node := &options{Driver: "blkdebug", Name: r.id + failing, Discard: "unmap", Image: r.ref(middle)}
+	io := f.IO
+	if !f.Sample.all() {
+		node.Errors, node.States = f.Sample.rules(io)
+		return r.rewire(ctx, addNode(node), switchRelay(r.id+top, node.Name))
+	}
+	if io.selects(Reads) {
+		node.Errors = failAll(unix.EIO, "read")
+	}
+	if io.selects(Writes) {
+		node.Errors = append(node.Errors, failAll(unix.EIO, "write", "write-zeroes", "discard")...)
+	}
+	if io.selects(Flushes) {
 		first := failAll(unix.EIO, "write")
 		first[0].Sector = new(int64)
 		calls = append(calls,
 			addNode(&options{Driver: "null-co", Name: r.id + void, Size: endless}),
 			addNode(relay(r.id+side, &options{Driver: "blkdebug", Errors: first, Image: r.ref(void)})))
-		below = &options{Driver: "blklogwrites", Discard: "unmap", File: below, Log: r.ref(side), Interval: endless}
+		node.Image = &options{
+			Driver: "blklogwrites", Discard: "unmap", File: r.ref(middle), Log: r.ref(side), Interval: endless,
+		}
 	}
-	node := debugFilter(r.id+failing, below)
-	node.Discard = "unmap"
-	node.Errors, node.States = f.rules()
 	return r.rewire(ctx, append(calls, addNode(node), switchRelay(r.id+top, node.Name))...)
-}
-
-// rules returns what makes blkdebug fail the reads and writes of a Fail.
-func (f Fault) rules() (errors []errorRule, _ []stateRule) {
-	if !f.Sample.all() {
-		return f.Sample.rules(f.IO)
-	}
-	if f.IO.selects(Reads) {
-		errors = failAll(unix.EIO, "read")
-	}
-	if f.IO.selects(Writes) {
-		errors = append(errors, failAll(unix.EIO, "write", "write-zeroes", "discard")...)
-	}
-	return errors, nil
 }
 
 // stopFailing returns the commands that bypass the filter. QEMU refuses the first if no flushes fail.

@@ -94,18 +94,6 @@ func relay(name string, file *options) *options {
 	return &options{Driver: "raw", Name: name, Discard: "unmap", File: file}
 }
 
-// debugFilter returns a blkdebug node that passes each flush on once, and fails none.
-//
-// blkdebug flushes its child, and then QEMU does so again (blkdebug_co_flush, and bdrv_co_flush in block/io.c). If a
-// write has ended in between, a watch below would log two flushes for one of the guest's. With no-flush, only QEMU's
-// step is left. A child that is opened with the node would inherit that option.
-func debugFilter(name string, image *options) *options {
-	if image.Driver != "" {
-		image.Cache = map[string]bool{"no-flush": false}
-	}
-	return &options{Driver: "blkdebug", Name: name, Cache: map[string]bool{"no-flush": true}, Image: image}
-}
-
 // switchRelay returns the command that makes a relay use another node. Unlike switchDrive, it may be repeated. QEMU
 // flushes the relay first, and refuses the command if that fails (bdrv_reopen_multiple in block.c).
 func switchRelay(name, node string) *qmp.Call {

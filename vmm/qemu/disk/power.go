@@ -127,9 +127,9 @@ func (r *rack) watch(ctx context.Context) error {
 	}
 	err := r.lend(ctx, beforeFile, r.block.Inserted.Image.Size, func(before *options) error {
 		return r.lend(ctx, logFile, 0, func(log *options) error {
-			plain := debugFilter("", &options{Driver: "blklogwrites", File: r.ref(floor), Log: log, Interval: endless})
-			plain.Errors = failAll(unix.ENOTSUP, "write-zeroes")
-			return r.do(ctx, addNode(&options{Driver: "copy-before-write", Name: r.id + watch, Target: before, File: plain}))
+			return r.do(ctx, addNode(&options{
+				Driver: "copy-before-write", Name: r.id + watch, Target: before, File: r.logger(log),
+			}))
 		})
 	})
 	if err != nil {
@@ -143,6 +143,23 @@ func (r *rack) watch(ctx context.Context) error {
 		return err
 	}
 	return errors.Join(r.do(ctx, switchRelay(r.id+middle, r.id+watch)), r.read(ctx))
+}
+
+// logger returns the two nodes between the watch and the floor.
+//
+// blkdebug flushes its child, and then QEMU does so again (blkdebug_co_flush, and bdrv_co_flush in block/io.c). If a
+// write ends in between, the log gets two flushes for one of the guest's. With no-flush, only QEMU's step is left. The
+// child must not inherit that option.
+//
+// From version 10 on, no-flush also drops the flag of a forced write (commit 2f3b6e61f692). None gets here: the logger
+// does not offer it, so the watch flushes instead. But they reach the filter of Fail, so that one lacks the option.
+func (r *rack) logger(log *options) *options {
+	return &options{
+		Driver: "blkdebug", Errors: failAll(unix.ENOTSUP, "write-zeroes"), Cache: map[string]bool{"no-flush": true},
+		Image: &options{
+			Driver: "blklogwrites", File: r.ref(floor), Log: log, Interval: endless, Cache: map[string]bool{"no-flush": false},
+		},
+	}
 }
 
 // lend creates a file of size bytes, and calls use with a node that QEMU can open during that call.
