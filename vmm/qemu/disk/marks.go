@@ -79,6 +79,8 @@ func lastFlush(marks []mark, flushes []uint64) (entries uint64, sure bool) {
 		case all > 0 && m.Cause == rewired && m.Forces: // the flush may belong to a write that is not counted yet
 			entries, sure = newest, false
 		case own == 0 && (others == 0 || m.Cause != unprompted):
+		case others > 0 && m.Failing && own > 1: // Fail may have doubled an earlier flush, and the newest be the guest's
+			entries, sure = newest, false
 		case others > 0 && m.Cause == stopped:
 			entries, sure = flushes[upTo-2], true
 		default:

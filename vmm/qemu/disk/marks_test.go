@@ -51,3 +51,31 @@ func TestLastFlush(t *testing.T) {
 		t.Error("a lost log leaves no doubt")
 	}
 }
+
+// TestLastFlush_SparesFlushedWritesBesideFail tries each short log that can arise around a stop while Fail is active.
+// Its filter passes a flush of the guest on once or twice, and the stop adds one only if a write has followed.
+func TestLastFlush_SparesFlushedWritesBesideFail(t *testing.T) {
+	for _, copies := range [][]int{{1}, {2}, {1, 1}, {1, 2}, {2, 1}, {2, 2}, {2, 1, 1}, {1, 2, 1}} {
+		for ofTheStop := range 2 {
+			var flushes []uint64
+			var logged, flushed uint64
+			writeAndFlush := func(times int) {
+				for range times {
+					flushes = append(flushes, logged+1)
+					logged += 2
+				}
+			}
+			for _, times := range copies {
+				flushed = logged + 1
+				writeAndFlush(times)
+			}
+			writeAndFlush(ofTheStop)
+			stop := mark{Cause: stopped, Flushes: uint64(len(copies)), Logged: logged, Failing: true}
+			got, sure := lastFlush([]mark{{Failing: true}, stop}, flushes)
+			if got < flushed || len(copies) == 1 && !sure {
+				t.Errorf("flushes logged %v times, and %d of the stop: %d entries survive, sure: %t; the guest has flushed %d",
+					copies, ofTheStop, got, sure, flushed)
+			}
+		}
+	}
+}
