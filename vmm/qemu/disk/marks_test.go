@@ -52,7 +52,7 @@ func TestLastFlush(t *testing.T) {
 	}
 }
 
-// TestLastFlush_SparesFlushedWritesBesideFail tries each short log that can arise around a stop while Fail is active.
+// TestLastFlush_SparesFlushedWritesBesideFail tries short logs that can arise around a stop while Fail is active.
 // Its filter passes a flush of the guest on once or twice, and the stop adds one only if a write has followed.
 func TestLastFlush_SparesFlushedWritesBesideFail(t *testing.T) {
 	for _, copies := range [][]int{{1}, {2}, {1, 1}, {1, 2}, {2, 1}, {2, 2}, {2, 1, 1}, {1, 2, 1}} {
